@@ -28,13 +28,15 @@ GOSSIP_CAVEAT: Final = (
 
 class PolicyChoice(NamedTuple):
     """One answer to the first-run question, with the policy that it selects and the consequence for
-    the owner. `summary` gives both in one line, for a terminal.
+    the owner. `summary` gives both in one line, for a terminal. `sentence` is the gist of the
+    consequence, for the page.
     """
 
     updates: str
     label: str
     consequence: str
     summary: str
+    sentence: str
 
 
 CHOICES: Final = (
@@ -44,6 +46,7 @@ CHOICES: Final = (
         "Under secure aggregation, other members can work out this site's totals, but not a single edit. "
         f"Nothing waits for another owner's approval. {GOSSIP_CAVEAT}",
         "An organisation's: secure tasks reveal its totals, but no single edit",
+        "In a secure task, the others can work out your totals, but not a single edit.",
     ),
     PolicyChoice(
         "batched",
@@ -51,12 +54,14 @@ CHOICES: Final = (
         "Under secure aggregation, other members see only totals over several devices. "
         f"Changes can wait for new rows or approvals on other devices. {GOSSIP_CAVEAT}",
         "A person's or household's: secure tasks reveal only multi-device totals; updates can wait",
+        "In a secure task, the others see only totals of several devices, so updates can wait.",
     ),
     PolicyChoice(
         own_devices.UPDATES,
         own_devices.LABEL,
         "Other members can work out every edit, down to one row. Nothing waits for approval.",
         f"{own_devices.LABEL}: they can work out single rows",
+        "They can work out each other's rows, join tasks without asking, and add more devices.",
     ),
 )
 

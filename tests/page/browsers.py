@@ -52,6 +52,11 @@ MAX_STEPS = 60
 
 RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]
 
+OPEN_FOLDS = """new MutationObserver(() => {
+    for (const summary of document.querySelectorAll(":is(.tasks article, .wide) > :not([open]) > summary")) summary.click();
+}).observe(document, { childList: true, subtree: true })"""
+"""A script that acts as a reader who opens every task on Home, and every fold of Learning."""
+
 
 def find_skip_reason() -> str | None:
     """Return the reason why browser tests cannot run, or None if they can."""
@@ -120,10 +125,15 @@ class MonitoredWindow:
 
 @contextmanager
 def open_window(
-    chromium: BrowserType, folder: Path, inside: Sequence[str] = (), **settings: Any
+    chromium: BrowserType,
+    folder: Path,
+    inside: Sequence[str] = (),
+    *,
+    unfolds: bool = False,
+    **settings: Any,
 ) -> Iterator[MonitoredWindow]:
     """Launch a browser with one monitored window. `inside` is a command prefix that runs it on a
-    simulated LAN host.
+    simulated LAN host. If it `unfolds`, tasks and metrics are opened as soon as they appear.
     """
     path = str(shutil.which(CHROMIUM))
     if inside:
@@ -134,6 +144,8 @@ def open_window(
     browser = chromium.launch(executable_path=path, args=FLAGS)
     try:
         watched = MonitoredWindow(browser.new_context(service_workers="block", **settings))
+        if unfolds:
+            watched.context.add_init_script(OPEN_FOLDS)
         yield watched
         watched.check()
     finally:

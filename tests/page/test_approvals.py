@@ -27,7 +27,7 @@ def test_owner_adds_categories_sees_the_block_and_approves_a_correction(devices,
     wait_for(author, "/status", lambda status: status["live_peers"] == 2)
     author.chinwag("task", "new", "risk", "--data", files[1], "--target", "outcome", "--yes")
     [card] = wait_for(owner, "/tasks", lambda response: response["tasks"])["tasks"]
-    window = windows(owner.host)
+    window = windows(owner.host, unfolds=True)
     page = window.page
     page.goto(owner.chinwag("open", "--json").json["url"])
 

@@ -7,7 +7,7 @@ from .browsers import audit_page
 
 
 def open_devices_view(windows, device):
-    window = windows(device.host)
+    window = windows(device.host, unfolds=True)
     window.page.goto(device.chinwag("open", "--json").json["url"])
     window.page.get_by_role("link", name="Devices").first.click()
     return window.page

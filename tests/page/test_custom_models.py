@@ -18,7 +18,7 @@ def train(index, model, current):
 
 
 def test_owner_accepts_a_custom_task_and_follows_its_rounds(windows):
-    window, models = windows(), [{"weights": np.zeros(2000)} for _ in range(2)]
+    window, models = windows(unfolds=True), [{"weights": np.zeros(2000)} for _ in range(2)]
     page = window.page
     with start_local_peers(2) as peers:
         with chinwag.participate(

@@ -69,7 +69,9 @@ def sites(windows):
     with start_sites(2, 1) as (network, controls, sources):
         for seed, source in enumerate(sources):
             write_site(source, seed, is_foreign=seed == 1)
-        sites = Sites(windows(), [str(peer.home) for peer in network.peers], controls, sources)
+        sites = Sites(
+            windows(unfolds=True), [str(peer.home) for peer in network.peers], controls, sources
+        )
         sites.wait_until(lambda: all(control.get("/status")["live_peers"] for control in controls))
         yield sites
         sites.window.page.goto("about:blank")

@@ -21,7 +21,7 @@ def test_site_with_other_values_and_blanks_joins(windows, devices):
         device.start()
         device.wait_until_up()
     until(lambda: hub.chinwag("status", "--json").json["live_peers"] == 1, hub.read_log_tail)
-    author = windows(hub.host).page
+    author = windows(hub.host, unfolds=True).page
     author.goto(hub.chinwag("open", "--json").json["url"])
     author.get_by_role("link", name="New task").first.click()
     author.locator("#confirm-open").check()
@@ -29,7 +29,7 @@ def test_site_with_other_values_and_blanks_joins(windows, devices):
     author.get_by_text(f"Not taking part: {laptop.host.name}").wait_for()
     assert audit_page(author, "not-joined", schemes=("light",)) == []
 
-    owner = windows(laptop.host).page
+    owner = windows(laptop.host, unfolds=True).page
     owner.goto(laptop.chinwag("open", "--json").json["url"])
     owner.locator('nav a[href="#/sharing"]').click()
     for text in ("carbon (filter)", "10 rows are", "ignores humidity"):

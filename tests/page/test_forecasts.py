@@ -15,7 +15,7 @@ PHONE = {"schemes": ["light"], "widths": [320]}
 def test_forecast_is_created_and_plotted(windows):
     with start_sites(1, 1) as (_, [control], [source]):
         make_log("ada", 20).to_csv(source, index=False)
-        window = windows()
+        window = windows(unfolds=True)
         page = window.page
         page.goto(control.post("/links")["url"] + "/data")
         page.locator("#file").set_input_files(source)
@@ -52,7 +52,7 @@ def test_each_series_of_a_task_has_a_tab(windows):
         log = make_log("ada", 10)
         rooms = {f"room{number}.power": log["kwh"] + number for number in range(12)}
         log.assign(**rooms).to_csv(source, index=False)
-        window = windows()
+        window = windows(unfolds=True)
         page = window.page
         page.goto(control.post("/links")["url"] + "/data")
         page.locator("#file").set_input_files(source)
@@ -79,7 +79,7 @@ def test_each_series_of_a_task_has_a_tab(windows):
 def test_task_without_the_mixture_is_switched_to_it(windows):
     with start_sites(1, 1) as (_, [control], [source]):
         make_log("ada", 10).to_csv(source, index=False)
-        window = windows()
+        window = windows(unfolds=True)
         page = window.page
         page.goto(control.post("/links")["url"] + "/data")
         page.locator("#file").set_input_files(source)

@@ -19,7 +19,7 @@ from peer.learning.export.formats import load
 from scenarios.testbed.devices import Device, until
 from tests.feature_arrays import read_features
 
-from .browsers import MonitoredWindow, press
+from .browsers import SIZES, MonitoredWindow, audit_page, press
 from .pumps import pumps, write_test_set
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ def people(three: list[Device], windows: Callable[..., MonitoredWindow]) -> list
     found = []
     for device in three[:2]:
         link = device.chinwag("open", "--json").json["url"]
-        found.append(Person(device, windows(device.host)))
+        found.append(Person(device, windows(device.host, unfolds=True)))
         found[-1].page.goto(link)
     return found
 
@@ -89,6 +89,10 @@ def test_first_page_says_nothing_is_shared(people: list[Person]) -> None:
     for person in people:
         person.reads("Nothing is shared yet, and nothing will be without your permission.")
     page = people[0].page
+    assert audit_page(page, "first-start", ["light"]) == []
+    last_step = page.locator(".steps li").last.bounding_box()
+    assert last_step is not None
+    assert last_step["y"] + last_step["height"] <= SIZES[1280]
     page.locator(".letter button").first.click()
     page.locator(".letter").wait_for(state="detached")
     assert "default_updates" in (people[0].device.home / "config.toml").read_text()
@@ -278,6 +282,7 @@ def test_revoked_device_is_excluded_from_next_model(people: list[Person]) -> Non
     first.goes_to("Devices")
     first.page.locator("summary", has_text="Change garden-pi").click()
     first.page.get_by_role("button", name="Remove garden-pi").click()
+    first.page.get_by_role("button", name="Remove for good").click()
     first.reads("Removed: garden-pi.")
     second.goes_to("Home")
     second.reads("This device was removed from its network.")

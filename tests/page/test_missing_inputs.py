@@ -40,7 +40,7 @@ def fill_in_form(window, pump):
     page = window.page
     for name in INPUTS:
         cell = pump.sent[name] or ""
-        with page.expect_response(re.compile("/predict/")):
+        with page.expect_response(re.compile("/predict/")), page.expect_response("**/status"):
             page.locator(f"#f-{name}").fill(cell if cell[:1].isdigit() else "")
     page.evaluate("new Promise(done => requestAnimationFrame(() => setTimeout(done)))")
     answer = page.locator(".answer")

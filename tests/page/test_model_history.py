@@ -34,7 +34,7 @@ def test_page_shows_a_hold_and_pins_a_version(windows, devices):
     for device in (faulty, healthy):
         device.chinwag("task", "wait", "pumps", timeout_s=300)
 
-    page = windows(healthy.host).page
+    page = windows(healthy.host, unfolds=True).page
     page.goto(healthy.chinwag("open", "--json").json["url"])
     page.get_by_text("The newest model is held back, and version 1 is served.").wait_for()
     page.get_by_role("button", name="Use the newest model").wait_for()

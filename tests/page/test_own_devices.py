@@ -30,7 +30,7 @@ def test_one_answer_on_each_device_leads_to_a_joint_forecast(devices, windows, t
     for path in paths:
         make_log("ada", 20).rename(columns={"kwh": "value"}).to_csv(path, index=False)
 
-    founder = windows(first.host)
+    founder = windows(first.host, unfolds=True)
     founder.page.goto(first.chinwag("open", "--json").json["url"])
     founder.wait_for_text(MINE)
     assert audit_page(founder.page, "first-run", **SCREENS) == []
@@ -41,7 +41,7 @@ def test_one_answer_on_each_device_leads_to_a_joint_forecast(devices, windows, t
     founder.wait_for_text("the new one can add devices too")
     link = re.search(r"chinwag:\w+", founder.page.locator(".invite").inner_text()).group()
 
-    guest = windows(second.host)
+    guest = windows(second.host, unfolds=True)
     guest.page.goto(second.chinwag("open", "--json").json["url"])
     follow_log(guest, paths[1])
     guest.page.evaluate("location.hash = '#/devices/join'")
@@ -50,7 +50,7 @@ def test_one_answer_on_each_device_leads_to_a_joint_forecast(devices, windows, t
     assert audit_page(guest.page, "join-own-devices", **SCREENS) == []
     guest.page.get_by_role("button", name="Join", exact=True).click()
     founder.page.get_by_role("button", name="Yes, the same words").click()
-    guest.wait_for_text("This device has joined")
+    guest.wait_for_text("Compare the words on both devices")
 
     link = first.chinwag("setup", "--mine", "--devices", "1", "--json").json["invite"]["link"]
     joined = third.chinwag("setup", link, "--data", str(paths[2]), "--mine", "--json").json
@@ -83,12 +83,12 @@ def test_second_of_two_devices_takes_part_without_asking(devices, windows, tmp_p
     setup = first.chinwag("setup", "--data", str(path), "--mine", "--devices", "1", "--json")
 
     # This owner joins before choosing a file, so the consent is still pending afterwards.
-    guest = windows(second.host)
+    guest = windows(second.host, unfolds=True)
     guest.page.goto(second.chinwag("open", "--json").json["url"] + "/devices/join")
     guest.page.locator("#link").fill(setup.json["invite"]["link"])
     guest.page.get_by_label(MINE).check()
     guest.page.get_by_role("button", name="Join", exact=True).click()
-    guest.wait_for_text("This device has joined")
+    guest.wait_for_text("Compare the words on both devices")
     guest.page.get_by_role("link", name="Home", exact=True).click()
     follow_log(guest, path)
     guest.page.get_by_role("link", name="Home", exact=True).click()

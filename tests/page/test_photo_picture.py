@@ -69,7 +69,7 @@ def test_quick_start_shows_the_birds_learned_from_others(devices, windows, tmp_p
             command = ["accept", "birds"]
         device.chinwag("task", *command, "--data", str(tmp_path / name / "photos"), "--yes")
 
-    window = windows(first.host, viewport={"width": 1080, "height": 900})
+    window = windows(first.host, viewport={"width": 1080, "height": 900}, unfolds=True)
     window.page.goto(first.chinwag("open", "--json").json["url"])
     window.wait_for_text("Knows 10 classes, 6 learned from others")
     window.wait_for_text("Three devices taught each other")

@@ -31,7 +31,7 @@ def test_untested_fault_is_named_and_a_threshold_is_chosen(windows, devices):
         until(lambda d=device: "pumps" in d.chinwag("task", "list").out, device.read_log_tail)
         file = write_rows(device.home / "pumps.csv", seed, n_faults)
         device.chinwag("task", "accept", "pumps", "--data", file, "--yes")
-    page = windows(learner.host).page
+    page = windows(learner.host, unfolds=True).page
     page.goto(learner.chinwag("open", "--json").json["url"])
 
     page.get_by_text("hardly ever answers “fault”").wait_for(timeout=60_000)

@@ -57,11 +57,12 @@ def sites(devices):
     for device in members:
         device.wait_until_up()
     until(lambda: small.chinwag("status", "--json").json["live_peers"] == 2, small.read_log_tail)
-    options = ["--target", "price", "--privacy", "open", "--evaluate", "--yes"]
+    options = ["--target", "price", "--privacy", "open", "--evaluate", "--use", "shared", "--yes"]
     small.chinwag("task", "new", "prices", *write_files(small, 40, 60, 1), *options)
     for device, *rows in ((untested, 600, 7, 1), (different, 150, 70, -4)):
         until(lambda d=device: "prices" in d.chinwag("task", "list").out, device.read_log_tail)
-        device.chinwag("task", "accept", "prices", *write_files(device, *rows), "--yes")
+        files = write_files(device, *rows)
+        device.chinwag("task", "accept", "prices", *files, "--use", "shared", "--yes")
     for device in members:
         device.chinwag("task", "wait", "prices", "--devices", "3", "--timeout", "90s")
         until(lambda d=device: is_scored(get_task(d)), device.read_log_tail)
@@ -89,7 +90,7 @@ def test_five_screens_give_one_verdict_and_one_pair_of_scores(windows, sites, na
     assert f"R² {served} (alone {alone})" in dashboard
     assert "credits the differences" in device.chinwag("task", "show", "prices").out
 
-    page = windows(device.host).page
+    page = windows(device.host, unfolds=True).page
     page.goto(device.chinwag("open", "--json").json["url"])
     page.get_by_text(verdict).wait_for()
     sentence = f"R² {served}. Alone, this device scores {alone}."

@@ -36,7 +36,7 @@ def test_gross_cell_pause_and_lost_forwarder_are_shown(windows, devices):
         source = write_meter(device, has_slip=device is laptop)
         device.chinwag("task", "accept", "load", "--data", source, "--yes")
 
-    page = windows(laptop.host).page
+    page = windows(laptop.host, unfolds=True).page
     page.goto(laptop.chinwag("open", "--json").json["url"])
     page.get_by_text("In line 62 of meter.csv, flow is 5012").wait_for()
     assert audit_page(page, "gross-cell", schemes=("light",)) == []
@@ -45,7 +45,7 @@ def test_gross_cell_pause_and_lost_forwarder_are_shown(windows, devices):
 
     laptop.chinwag("pause")
     page.get_by_role("link", name="Sharing").first.click()
-    page.get_by_text("Load: The rows that this device contributed are still in").wait_for()
+    page.get_by_text("load: The rows that this device contributed are still in").wait_for()
     assert audit_page(page, "paused-with-rows", schemes=("light",)) == []
     laptop.chinwag("resume")
 

@@ -142,7 +142,7 @@ class Clinics:
 def clinics(windows, tmp_path_factory):
     with start_sites(3, 1) as (_, controls, _):
         window, deadline = (
-            windows(viewport={"width": 320, "height": 640}),
+            windows(viewport={"width": 320, "height": 640}, unfolds=True),
             time.monotonic() + TIMEOUT_S,
         )
         while any(control.get("/status")["live_peers"] < 2 for control in controls):
@@ -227,11 +227,11 @@ def test_device_without_a_column_scores_and_predicts_every_target(clinics):
     window.wait_for_text("Residual plot")
     clinics.audit("targets-learning")
     clinics.open(1, "/try/relapse")
-    page.get_by_label("Age", exact=True).fill("88")
-    page.get_by_label("Dose", exact=True).fill("7.5")
+    page.get_by_label("age", exact=True).fill("88")
+    page.get_by_label("dose", exact=True).fill("7.5")
     page.get_by_role("row", name="relapse ill").wait_for()
     page.get_by_role("row", name="days 15").wait_for()
-    assert page.get_by_label("Pulse", exact=True).input_value() == ""
+    assert page.get_by_label("pulse", exact=True).input_value() == ""
     clinics.audit("targets-predictions")
 
 
@@ -253,7 +253,7 @@ def test_owners_declare_a_cluster_and_the_author_revises_the_task(clinics):
     assert clinics.allow(cluster="north")["cluster"] == "north"
     assert not page.get_by_role("link", name="Revise").count()
 
-    clinics.open(0, "/sharing").get_by_role("link", name="Revise Fever").click()
+    clinics.open(0, "/sharing").get_by_role("link", name="Revise fever").click()
     page.get_by_label("pulse").uncheck()
     page.locator("summary", has_text="More options").click()
     # A policy that the list lacked would be replaced by its first entry.
@@ -345,7 +345,7 @@ def test_page_asks_for_a_missing_header_and_applies_the_proposed_pivot(clinics):
     window.expect("/data?name=sensors.csv")  # The first upload is refused for its missing header.
     page = clinics.open(2, "/data")
     page.locator("#file").set_input_files(path)
-    page.get_by_label("Header:").fill("taken,sensor,value")
+    page.get_by_label("Header:").first.fill("taken,sensor,value")
     clinics.audit("layout-question")
     page.get_by_role("button", name="Read the file again").click()
     page.get_by_role("button", name="Give each its own column").click()

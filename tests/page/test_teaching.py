@@ -134,7 +134,7 @@ def create_task(window):
     window.wait_for_text("members can test whether one was used")
     look(window, "05-terms")
     click(window, "Create and ask the others")
-    window.page.get_by_role("heading", name="Shapes").wait_for()
+    window.page.get_by_role("heading", name="shapes").wait_for()
 
 
 def accept_task(window, classes):
@@ -151,7 +151,7 @@ def accept_task(window, classes):
 @pytest.mark.timeout(900)
 def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows, monkeypatch):
     monkeypatch.setattr("tests.page.browsers.TIMEOUT_MS", ENCODING_TIMEOUT_MS)
-    phones = [windows(device.host, **PHONE) for device in group]
+    phones = [windows(device.host, unfolds=True, **PHONE) for device in group]
     for device, phone in zip(group, phones, strict=True):
         phone.page.goto(device.chinwag("open", "--json").json["url"])
     first = phones[0]
@@ -163,7 +163,7 @@ def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows,
     look(first, "08-home")
 
     first.page.get_by_role("link", name="Try it").last.click()
-    take_photo(first, "triangle", "Triangle.")
+    take_photo(first, "triangle", "triangle")
     look(first, "09-answer")
     take_photo(first, "stripes", "None of these.")
     look(first, "10-none-of-these")
@@ -191,23 +191,23 @@ def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows,
     first.wait_for_text("Teaching was interrupted. 3 of 3 pictures arrived.")
     first.wait_for_text("34 pictures from this page")
 
-    take_photo(first, "triangle", "Triangle.")
+    take_photo(first, "triangle", "triangle")
     first.page.get_by_label("Name of the new class").fill("wedge")
     click(first, "Teach this picture")
     first.wait_for_text("Did you mean “triangle”?")
     look(first, "12-did-you-mean")
     click(first, "Cancel")
-    take_photo(first, "stripes", ".")
+    take_photo(first, "stripes", "")
     first.page.get_by_label(re.compile("^Class$|another class")).select_option("stripes")
     started = time.monotonic()
     click(first, "Teach this picture")
     first.wait_for_text("35 pictures from this page")
-    take_photo(first, "stripes", "Stripes.")
+    take_photo(first, "stripes", "stripes")
     print(
         f"From naming the fifth example to a recognized photo: {time.monotonic() - started:.1f} s"
     )
     look(first, "13-recognized")
-    take_photo(first, "triangle", "Triangle.")
+    take_photo(first, "triangle", "triangle")
 
     # The policy holds the five examples back.
     until(lambda: read_task(group[0]).get("classes", {}).get("waiting"), group[0].read_log_tail)
@@ -230,12 +230,13 @@ def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows,
     click(first, "Save")
     newest.locator("summary", has_text="disc").click()
     click(first, "Delete")
+    click(first, "Delete for good")
     first.wait_for_text("34 pictures from this page")
 
     click(first, "Share now")
     click(first, "Accept")
     phones[1].page.locator(".class-list li", has_text="stripes").wait_for()
-    take_photo(phones[1], "stripes", "Stripes.")
+    take_photo(phones[1], "stripes", "stripes")
     look(phones[1], "16-learned")
     for phone in phones:
         phone.check()

@@ -26,7 +26,7 @@ def test_page_asks_for_the_table_of_a_database(windows, tmp_path):
         window.page.goto(controls[0].post("/links")["url"] + "/studies")
         window.page.get_by_role("link", name="My data").first.click()
         window.page.locator("#file").set_input_files(path)
-        window.page.get_by_label("Name of the sheet or table").fill("visits")
+        window.page.get_by_label("Name of the sheet or table").first.fill("visits")
         window.page.keyboard.press("Enter")
         window.wait_for_text("44 rows")
         window.page.get_by_role("link", name="New task").first.click()

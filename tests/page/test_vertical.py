@@ -39,7 +39,7 @@ def test_uploads_to_joint_predictions(devices, windows, tmp_path):
         device.set(name=name)
         device.start()
     until(lambda: all(device.read_events("peer.connected") for device in pair), shop.read_log_tail)
-    lead, partner = (windows(device.host) for device in pair)
+    lead, partner = (windows(device.host, unfolds=True) for device in pair)
     for window, device in zip((lead, partner), pair, strict=True):
         window.page.goto(device.chinwag("open", "--json").json["url"])
 

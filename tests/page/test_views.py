@@ -34,6 +34,17 @@ VIEWS = {
     "new-task": "#/new",
 }
 
+SHOW_HISTORY = """async (history) => {
+    const { state, updateState } = await import("/js/state.js");
+    for (let attempt = 0; attempt < 100; attempt++) {
+        state.status.tasks.find((task) => task.name === "pump-faults").history_now = history;
+        updateState({});
+        await new Promise((resolve) => setTimeout(resolve, 200));
+        const line = document.querySelector("polyline.now");
+        if (line) return line.getAttribute("points");
+    }
+}"""
+
 LOADED_LAST = {
     "learning": "Confusion matrix",
     "try": "Predict a whole file",
@@ -97,7 +108,7 @@ def group(devices: Callable[[int], list[Device]]) -> list[Device]:
 @pytest.fixture(scope="module")
 def window(group: list[Device], windows: Callable[..., MonitoredWindow]) -> MonitoredWindow:
     """Open the first device's page through a login link."""
-    watched = windows(group[0].host)
+    watched = windows(group[0].host, unfolds=True)
     watched.page.goto(group[0].chinwag("open", "--json").json["url"])
     watched.page.get_by_text("Three devices taught each other").wait_for()
     return watched
@@ -124,6 +135,34 @@ def test_view_is_accessible(window: MonitoredWindow, name: str) -> None:
         window.wait_for_text(LOADED_LAST[name])
     assert audit_page(window.page, name) == []
     window.check()
+
+
+def test_answer_comes_first_and_the_rest_is_folded(
+    group: list[Device], windows: Callable[..., MonitoredWindow]
+) -> None:
+    window = windows(group[0].host, viewport={"width": 1280, "height": 800})
+    page = window.page
+    page.goto(group[0].chinwag("open", "--json").json["url"])
+    window.wait_for_text("better than alone")
+    assert audit_page(page, "home-folded", ["light"]) == []
+    line_px = 28
+    heights = page.locator(".tasks article > *").evaluate_all("all => all.map(e => e.offsetHeight)")
+    assert len(heights) == 3
+    assert max(heights) < 1.5 * line_px
+    navigate(window, "#/learning")
+    window.wait_for_text("Metrics and variants")
+    assert page.locator("main h2:visible").first.inner_text() == "Whose rows are in the model"
+    assert page.locator("figure:visible").count() == 1
+    assert audit_page(page, "learning-folded", ["light"]) == []
+    page.get_by_text("Metrics and variants").click()
+    table = page.get_by_role("region", name="Scores in detail")
+    assert table.evaluate("region => region.scrollWidth <= region.clientWidth")
+    page.set_viewport_size({"width": 390, "height": 640})
+    page.evaluate("document.documentElement.style.fontSize = '200%'")
+    link = page.get_by_role("link", name="My data").bounding_box()
+    assert link is not None
+    assert link["x"] + link["width"] <= 390
+    page.goto("about:blank")
 
 
 def test_new_task_fits_one_screen(window: MonitoredWindow) -> None:
@@ -175,8 +214,12 @@ def test_page_reports_killed_daemon_and_reconnects(
     assert audit_page(page, "gone") == []
     first.start()
     page.get_by_text("Chinwag is not responding on this device.").wait_for(state="detached")
-    points = str(page.locator("polyline.now").first.get_attribute("points")).split()
-    assert len(points) == len(set(points)) > 1
+    # The restart repeats no score. The two scores so far are too few for a chart.
+    [task] = [task for task in first.status()["tasks"] if task["name"] == "pump-faults"]
+    assert len(task["history_now"]) == len(set(map(tuple, task["history_now"]))) > 1
+    assert not page.locator("polyline.now").count()
+    points = page.evaluate(SHOW_HISTORY, [[60, 0.6], [120, 0.8], [180, 0.9]])
+    assert len(set(points.split())) == 3
     navigate(window, "#/devices")
     assert sorted(page.locator(".device h2").all_inner_texts()) == sorted(NAMES)
     window.check()

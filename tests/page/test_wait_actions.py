@@ -29,7 +29,7 @@ def test_waits_are_ended_on_the_page(windows, devices):
         until(lambda d=device: "pumps" in d.chinwag("task", "list").out, device.read_log_tail)
         device.chinwag("task", "accept", "pumps", "--data", str(device.home / "pumps.csv"), "--yes")
     until(lambda: hub.chinwag("status", "--json").json["tasks"][0]["peers"] == 3, hub.read_log_tail)
-    page = windows(hub.host).page
+    page = windows(hub.host, unfolds=True).page
     page.goto(hub.chinwag("open", "--json").json["url"])
 
     path = path.rename(hub.home / "moved.csv")
@@ -67,7 +67,7 @@ def test_waits_are_ended_on_the_page(windows, devices):
     page.get_by_role("link", name="Go on by gossip").click()
     page.get_by_role("button", name="Replace the task").click()
     page.get_by_text("from an earlier total, so this device shares nothing").wait_for()
-    departed = windows(phone.host).page
+    departed = windows(phone.host, unfolds=True).page
     departed.goto(phone.chinwag("open", "--json").json["url"])
     departed.locator('nav a[href="#/sharing"]').click()
     departed.get_by_role("button", name="Let the others go on").click()

@@ -38,6 +38,7 @@ class UpdatesChoice(ResponseModel, frozen=True):
     updates: str
     label: str
     consequence: str
+    sentence: str
 
 
 class DefaultUpdates(ResponseModel, frozen=True):
@@ -75,7 +76,10 @@ def save_default_updates(daemon: Daemon, policy: str) -> None:
 def routes(daemon: Daemon) -> list[ApiRoute]:
     async def get_default(request: Request) -> DefaultUpdates:
         """Return the update policy of new tasks and studies, with the question that chooses it."""
-        choices = [UpdatesChoice(each.updates, each.label, each.consequence) for each in CHOICES]
+        choices = [
+            UpdatesChoice(each.updates, each.label, each.consequence, each.sentence)
+            for each in CHOICES
+        ]
         return DefaultUpdates(read_default_updates(daemon), QUESTION, choices)
 
     async def set_default(request: Request, params: DefaultUpdatesChange) -> DefaultUpdates:

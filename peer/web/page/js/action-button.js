@@ -38,11 +38,11 @@ export function actionButton(text, successMessage, action, props = {}, renderFix
 	return [button, errorBox];
 }
 
-/** Create a button that states what `action` deletes for good, and runs it only after a second press. */
-export function confirmedButton(text, question, successMessage, action, props = {}) {
+/** Create a button that states what `action` does for good, and runs it only after a second press. */
+export function confirmedButton(text, question, successMessage, action, props = {}, confirmation = "Delete for good") {
 	const box = h("div", { class: "stack" });
 	const ask = () => {
-		const [confirm, errorBox] = actionButton("Delete for good", successMessage, action, props);
+		const [confirm, errorBox] = actionButton(confirmation, successMessage, action, props);
 		const cancel = h("button", { type: "button", class: "quiet", onclick: () => box.replaceChildren(button) }, "Keep");
 		box.replaceChildren(h("p", { role: "alert" }, question), h("div", { class: "acts" }, confirm, cancel), errorBox);
 		cancel.focus();

@@ -10,7 +10,13 @@ const KEY_ITEM = "chinwag-key";
 const getKey = () => localStorage.getItem(KEY_ITEM) ?? "page";
 
 /** Send a request to the API. Another site would need a CORS preflight to send its header, and the daemon refuses those. */
-export const fetchRoute = (path, { headers, ...options }) => fetch(ROOT + path, { ...options, headers: { "X-Chinwag": getKey(), ...headers } });
+export const fetchRoute = (path, { headers, ...options }) =>
+	fetch(ROOT + path, { ...options, headers: { "X-Chinwag": getKey(), ...headers } }).catch(() => {
+		throw new Error("The connection to the device was lost.");
+	});
+
+/** Convert the body of an error response to an Error. */
+export const toError = ({ error, action, details }, status) => Object.assign(new Error(error), { action, details, status });
 
 /** Return the URL of a route for an image, link or event stream, none of which can send a header. */
 export const buildUrl = (path) => `${ROOT}${path}?page_key=${getKey()}`;
@@ -34,13 +40,11 @@ async function call(method, path, body) {
 		method,
 		headers: body && !isFile ? { "Content-Type": "application/json" } : {},
 		body: isFile ? body : body && JSON.stringify(body),
-	}).catch(() => {
-		throw new Error("The connection to the device was lost.");
 	});
 	if (response.status === 401 && path !== "/session") dispatchEvent(new Event("loggedout"));
 	if (response.headers.has("X-Chinwag-Key")) localStorage.setItem(KEY_ITEM, response.headers.get("X-Chinwag-Key"));
 	const payload = await response.json();
-	if (!response.ok) throw Object.assign(new Error(payload.error), { action: payload.action, details: payload.details, status: response.status });
+	if (!response.ok) throw toError(payload, response.status);
 	return payload;
 }
 
@@ -55,13 +59,20 @@ export const redeemLoginToken = (token) => post("/session", { word: token });
 export const signIn = (password) => post("/session", { password });
 
 export const load = async () => {
-	const [main, { datasets }, { grants }, defaultUpdates] = await Promise.all([loadMain(), get("/datasets"), get("/standing-grants"), get("/default-updates")]);
-	return { ...main, datasets, standing: grants, defaultUpdates };
+	const [main, sharing, { datasets }, { grants }, defaultUpdates] = await Promise.all([loadMain(), loadSharing(), get("/datasets"), get("/standing-grants"), get("/default-updates")]);
+	return { ...main, ...sharing, datasets, standing: grants, defaultUpdates };
 };
 
+/** Load the daemon's record of what is shared now, and the daily totals of its audit log. */
+export async function loadSharing() {
+	const [{ activities, clock }, { days }] = await Promise.all([get("/sharing"), get("/sent/days")]);
+	return { sharing: activities, clock, sent: days };
+}
+
 const loadMain = async () => {
-	const [{ budgets }, treeLimits, { studies }, { approvals, optional }, status, peers, tasks, declined, pending, sent, data] = await Promise.all([
+	const [{ budgets }, { grants }, treeLimits, { studies }, { approvals, optional }, status, peers, tasks, declined, pending, data] = await Promise.all([
 		get("/budgets"),
+		get("/grants"),
 		get("/tree-limits"),
 		get("/studies"),
 		get("/approvals"),
@@ -70,7 +81,6 @@ const loadMain = async () => {
 		get("/tasks"),
 		get("/declined"),
 		get("/pending"),
-		get("/sent/days"),
 		get("/data"),
 	]);
 	return {
@@ -79,20 +89,19 @@ const loadMain = async () => {
 		missingLinks: peers.missing_links,
 		studies,
 		budgets,
+		grants,
 		treeLimits,
 		approvals,
 		optionalApprovals: optional,
 		tasks: tasks.tasks,
 		declined,
 		pending: pending.pending,
-		sent: sent.days,
 		data: data.data,
 		file: data,
 	};
 };
 
 export const preview = (id, params) => (params ? post : get)(`/tasks/${id}/preview`, params);
-/** Return all entries of a task's mapping. Accepting with a mapping replaces them, so a repair must send them again. */
 export const uploadFile = (file, layout) => post(`/data?${new URLSearchParams({ name: file.name, ...layout })}`, file);
 export const setLayout = (layout) => post("/data/layout", layout);
 export const setTarget = (target, payload) => post("/data/target", { target, ...payload });

@@ -3,10 +3,13 @@
 import { actionButton } from "./action-button.js";
 import { getAllDays } from "./api.js";
 import { withTableToggle } from "./charts.js";
+import { renderLastingFold } from "./controls.js";
 import { h } from "./dom.js";
+import { nameDeviceZone, renderLive } from "./sharing-record.js";
 import { state } from "./state.js";
-import { spellCount, formatList, formatBytes, formatDay, formatNumber, pluralize, formatShortDate, formatTitle } from "./format.js";
+import { spellCount, formatList, formatBytes, formatDate, formatNumber, pluralize } from "./format.js";
 
+const DAY_S = 86_400;
 const DAYS = 14;
 const DEFAULT_DAYS = 31; // The number of days that the daemon returns by default.
 const MAX_CHART_ROWS = 12; // Devices with their own row in the chart.
@@ -20,9 +23,20 @@ async function loadOlder() {
 	older = (await getAllDays()).days.filter((x) => x.day < first);
 }
 
-export function renderAuditLog() {
+/** Return the number of the device's days since `day`. Rounding absorbs daylight saving changes. */
+const countDaysAgo = (day) => Math.round((state.clock.today - day) / DAY_S);
+
+/** Name one of the device's days by its date there, whatever the zone of the browser. */
+function formatDay(day) {
+	const noon = day + state.clock.utc_offset_s + DAY_S / 2;
+	return ["Today", "Yesterday"][countDaysAgo(day)] ?? formatDate(noon, "UTC");
+}
+
+export const renderAuditLog = () => h("section", { class: "audit" }, h("h2", {}, "What left this device"), renderLive("div", {}, renderEntries));
+
+function renderEntries() {
 	const { sent } = state;
-	if (!sent.length) return h("section", {}, h("h2", {}, "What left this device"), h("p", {}, "Nothing has been sent."));
+	if (!sent.length) return h("p", {}, "Nothing has been sent.");
 	const all = [...older, ...sent],
 		days = listDays(all),
 		log = (some) =>
@@ -31,48 +45,22 @@ export function renderAuditLog() {
 				{ class: "log" },
 				some.map((d) => renderDay(all, d)),
 			);
-	return h(
-		"section",
-		{},
-		h("h2", {}, "What left this device"),
+	const toRow = (x) => [formatDay(x.day), x.peer, x.task, formatNumber(x.exchanges), formatBytes(x.bytes), formatNumber(x.own_sums)];
+	const showAll = days.length === DEFAULT_DAYS && h("div", { class: "acts" }, actionButton("Show all days", "All days are shown.", loadOlder, { class: "quiet" }));
+	return [
+		h("p", { class: "big" }, `${formatBytes(sum(all, "bytes"))} in ${pluralize(days.length, "day")}.`),
+		h("p", { class: "soft" }, `Days follow the device’s clock (${nameDeviceZone()}).`),
+		renderRowScores(all),
+		withTableToggle("What left this device", renderChart(sent), ["Day", "To", "For", "Times", "Size", "Your own sums, unmixed"], all.map(toRow).reverse()),
 		h(
-			"div",
-			{},
-			h("p", { class: "big" }, `${formatBytes(sum(all, "bytes"))} in ${pluralize(days.length, "day")}.`),
-			renderRowScores(all),
-			withTableToggle(
-				"What left this device",
-				renderChart(sent),
-				["Day", "To", "For", "Times", "Size", "Your own sums, unmixed"],
-				[...all]
-					.reverse()
-					.map((x) => [
-						formatDay(x.day),
-						x.peer,
-						formatTitle(x.task),
-						formatNumber(x.exchanges),
-						formatBytes(x.bytes),
-						formatNumber(x.own_sums),
-					]),
-			),
-			h(
-				"p",
-				{ class: "key dots" },
-				h("span", {}, h("i", { class: "dot" }), "encrypted or mixed with others’"),
-				h("span", {}, h("i", { class: "dot own" }), "some were your own sums or scores of single rows"),
-			),
-			log(days.slice(0, 3)),
-			days.length > 3 &&
-				h(
-					"details",
-					{ class: "more", open: older.length > 0 },
-					h("summary", {}, spellCount(days.length - 3, "earlier day")),
-					log(days.slice(3)),
-					days.length === DEFAULT_DAYS &&
-						h("div", { class: "acts" }, actionButton("Show all days", "All days are shown.", loadOlder, { class: "quiet" })),
-				),
+			"p",
+			{ class: "key dots" },
+			h("span", {}, h("i", { class: "dot" }), "encrypted or mixed with others’"),
+			h("span", {}, h("i", { class: "dot own" }), "some were your own sums or scores of single rows"),
 		),
-	);
+		log(days.slice(0, 3)),
+		days.length > 3 && renderLastingFold("earlier days", spellCount(days.length - 3, "earlier day"), log(days.slice(3)), showAll),
+	];
 }
 
 /** Name the devices that received scores of single rows, or return null if there are none. */
@@ -86,8 +74,7 @@ const listDays = (sent) => [...new Set(sent.map((x) => x.day))].sort((a, b) => b
 
 /** Render the last two weeks with one row per device and one dot per day, sized by bytes sent. */
 function renderChart(sent) {
-	const today = new Date().setHours(0, 0, 0, 0) / 1000,
-		column = (x) => DAYS - 1 - Math.round((today - x.day) / 86400), // Rounding absorbs daylight saving changes.
+	const column = (x) => DAYS - 1 - countDaysAgo(x.day),
 		recent = sent.filter((x) => column(x) >= 0);
 	const sizes = new Map();
 	for (const x of recent) sizes.set(x.peer, (sizes.get(x.peer) ?? 0) + x.bytes);
@@ -115,7 +102,7 @@ function renderChart(sent) {
 		h("span"),
 		Array.from({ length: DAYS }, (_, k) => {
 			const ago = DAYS - 1 - k;
-			return h("small", {}, ago % 7 ? "" : ago ? formatShortDate(new Date().setHours(12) / 1000 - ago * 86400) : "today");
+			return h("small", {}, ago % 7 ? "" : ago ? `${ago} days ago` : "today");
 		}),
 	);
 }
@@ -144,7 +131,7 @@ function renderDay(sent, d) {
 				return h(
 					"p",
 					{},
-					`${formatTitle(task)}: `,
+					`${task}: `,
 					names.map((name, k) => [k ? ", " : "", h("b", {}, formatBytes(sum(of(name), "bytes"))), ` to ${name}`]),
 					to.length > 0 && ". ",
 					describeContents("These held", to),

@@ -2,7 +2,7 @@
 
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
-import { renderField, renderParagraphs, renderSection } from "./controls.js";
+import { checkFields, renderField, renderParagraphs, renderSection } from "./controls.js";
 import { h } from "./dom.js";
 
 const EXPLANATION =
@@ -27,8 +27,11 @@ export const renderForecast = ({ errors, budget, shortfall }) =>
 	);
 
 function renderBudget({ dataset, label, cap, spent, left, has_exact_release, charges }) {
-	const input = h("input", { id: `cap-${++lastInputId}`, type: "number", min: 0, step: "any", value: cap });
-	const save = () => post("/budgets", { dataset, label, cap: input.valueAsNumber });
+	const input = h("input", { id: `cap-${++lastInputId}`, type: "number", min: 0, step: "any", value: cap, required: true });
+	const save = () => {
+		checkFields(input);
+		return post("/budgets", { dataset, label, cap: input.valueAsNumber });
+	};
 	return h(
 		"div",
 		{ class: "stack" },

@@ -15,15 +15,37 @@ export const isPhoneWidth = () => matchMedia("(max-width: 47.99rem)").matches;
 
 const openFolds = new Set(); // The keys of the folds that stay open when a view is redrawn.
 
-/** Render parts as they are, or in a fold at the width of a phone. */
-export function renderFoldOnPhone(key, title, ...parts) {
-	if (!isPhoneWidth()) return h("div", { class: "unfolded" }, ...parts);
+/** Render a fold that stays open when its view is redrawn. `key` identifies it. */
+export function renderLastingFold(key, title, ...parts) {
 	const fold = renderFold(title, ...parts);
 	fold.classList.add("lasting");
 	fold.open = openFolds.has(key);
 	fold.firstChild.addEventListener("click", () => openFolds.delete(key) || openFolds.add(key));
 	return fold;
 }
+
+/** Render parts as they are, or in a fold at the width of a phone. */
+export const renderFoldOnPhone = (key, title, ...parts) => (isPhoneWidth() ? renderLastingFold(key, title, ...parts) : h("div", { class: "unfolded" }, ...parts));
+
+function describeValidValues({ type, min, max, step }) {
+	if (type === "date") return min ? "a date that has not passed" : "a complete date";
+	if (type === "time") return "a complete time of day";
+	const noun = step === "any" ? "a number" : "a whole number";
+	if (min && max) return `${noun} from ${min} to ${max}`;
+	return min ? `${noun} of at least ${min}` : noun;
+}
+
+/** Throw an error that names the first invalid field by its label. The daemon knows only the names in its API. */
+export function checkFields(...inputs) {
+	for (const input of inputs.filter((each) => each.isConnected && !each.disabled)) {
+		const label = input.labels[0].textContent.replace(/ \([^)]*\)$/, "");
+		if (input.required && !input.value.trim() && !input.validity.badInput) throw new Error(`Fill in “${label}”.`);
+		if (!input.validity.valid) throw new Error(`“${label}” must be ${describeValidValues(input)}.`);
+	}
+}
+
+/** Return the value of a date field for the day that contains a Unix time. */
+export const toDateValue = (seconds = Date.now() / 1000) => new Date(seconds * 1000).toLocaleDateString("sv");
 
 export const renderParagraphs = (texts, className) => texts.map((text) => h("p", { class: className }, text));
 

@@ -3,9 +3,11 @@
 import { actionButton } from "./action-button.js";
 import { accept, decline, post } from "./api.js";
 import { renderPlot, renderTable, withTableToggle } from "./charts.js";
-import { renderFold } from "./controls.js";
+import { renderFold, renderLastingFold } from "./controls.js";
 import { h } from "./dom.js";
-import { capitalize, formatBytes, formatNumber, formatTitle, pluralize } from "./format.js";
+import { getRequestRecipients } from "./recipients.js";
+import { renderTaskRow } from "./task-row.js";
+import { capitalize, formatAmount, formatBytes, formatNumber, pluralize } from "./format.js";
 import { renderAnswerButtons, renderRequestCard, renderTaskTitle, renderShortForm } from "./request-card.js";
 import { renderAction } from "./waits.js";
 
@@ -13,7 +15,7 @@ const CLUSTER_ADVICE = "Devices that name the same cluster train a model of thei
 
 const clusters = new Map(); // The cluster typed for each offer, preserved across renders.
 
-const formatMetric = (value) => String(Number(value.toPrecision(4)));
+const formatMetric = (value) => formatAmount(value, Math.abs(value) / 100);
 const renderTerms = (card) => Object.entries(card.custom.terms).map(([label, text]) => h("p", {}, h("strong", {}, `${capitalize(label)}: `), text));
 
 const DEVICE_COLUMNS = [
@@ -49,9 +51,10 @@ export function renderCustomOffer(card) {
 		renderTaskTitle(card),
 		renderShortForm(card.form, null, renderTerms(card)),
 		carried,
+		renderLastingFold(`recipients ${card.id}`, "Limit the recipients", getRequestRecipients(card).element),
 		renderFold("More options", h("label", { class: "matched" }, "Cluster (optional)", cluster), h("p", { class: "soft" }, CLUSTER_ADVICE)),
 		h("p", { class: "soft" }, "After accepting, start your training script."),
-		renderAnswerButtons(() => accept(card.id, { cluster: cluster.value.trim() }), () => decline(card.id, false), block),
+		renderAnswerButtons(() => accept(card.id, { cluster: cluster.value.trim(), terms: getRequestRecipients(card).getTerms() }), () => decline(card.id, false), block),
 	);
 }
 
@@ -70,14 +73,13 @@ function renderProgress(task) {
 
 export function renderCustomSummary(task) {
 	const metrics = Object.entries(task.custom.history.at(-1)?.metrics ?? {}).slice(0, 3);
-	return h(
-		"article",
-		{},
-		h("h2", {}, formatTitle(task.name)),
-		h("p", { class: "big" }, describeRounds(task.custom), ...metrics.map(([name, value]) => [`, ${name} `, h("b", { class: "now" }, formatMetric(value))])),
-		renderProgress(task),
-		h("p", { class: "links" }, h("a", { href: `#/learning/${encodeURIComponent(task.name)}` }, "How it learned")),
-	);
+	return renderTaskRow(task, {
+		outcome: `${describeRounds(task.custom)}.`,
+		links: h("a", { href: `#/learning/${encodeURIComponent(task.name)}` }, "How it learned"),
+		score: metrics.length > 0 && metrics.map(([name, value], index) => [index ? ", " : "", `${name} `, h("b", { class: "now" }, formatMetric(value))]),
+		wait: task.wait?.text,
+		details: renderProgress({ ...task, wait: null }),
+	});
 }
 
 export function renderCustomLearning(task, card) {
@@ -86,7 +88,7 @@ export function renderCustomLearning(task, card) {
 		curves = names.map((name) => [name, history.filter((entry) => Object.hasOwn(entry.metrics, name)).map((entry) => [entry.round, entry.metrics[name]])]);
 	curves.push(["Devices in the round", history.map((entry) => [entry.round, entry.devices])]);
 	return [
-		h("h1", {}, h("span", { class: "asked" }, card.about || formatTitle(task.name)), `${describeRounds(task.custom)}.`),
+		h("h1", {}, h("span", { class: "asked" }, card.about || task.name), `${describeRounds(task.custom)}.`),
 		h("div", { class: "origin" }, renderProgress(task), task.wait?.action && renderAction(task.wait.action)),
 		history.length > 0 && h("section", {}, h("h2", {}, "Averages over the devices"), h("div", { class: "plots" }, curves.map(renderCurve))),
 		task.custom.devices.length > 1 && renderDevices(task.custom.devices),

@@ -4,9 +4,10 @@ import { actionButton, confirmedButton } from "./action-button.js";
 import { post } from "./api.js";
 import { createSelect, renderField, renderSection } from "./controls.js";
 import { h } from "./dom.js";
-import { ACCEPTED_FILE_TYPES } from "./drop-zone.js";
-import { formatList } from "./format.js";
+import { ACCEPTED_FILE_TYPES, renderFileButton } from "./drop-zone.js";
+import { formatList, formatMoment } from "./format.js";
 import { refresh, state } from "./state.js";
+import { createUpload } from "./table-layout.js";
 
 const PLAIN = { class: "button plain" };
 
@@ -22,22 +23,26 @@ export function findBestDataset(columns) {
 	return [...state.datasets].sort((a, b) => score(b) - score(a))[0];
 }
 
+const uploads = new Map(); // By the id of their button. They outlive re-rendering, because one may hold a file that awaits an answer.
+
 /** Render a button that uploads a further dataset. `onAdded` receives it. */
 function renderUpload(id, label, onAdded) {
 	const errorBox = h("p", { class: "trouble", role: "alert" });
-	const upload = async () => {
-		const [file] = input.files;
-		input.value = ""; // Otherwise choosing the same file again would fire no event.
-		try {
-			const { dataset } = await post(`/datasets/upload?${new URLSearchParams({ name: file.name })}`, file);
-			onAdded(dataset);
-			await refresh();
-		} catch (error) {
-			errorBox.textContent = error.message;
-		}
+	const send = async (file, layout) => {
+		const { dataset } = await post(`/datasets/upload?${new URLSearchParams({ name: file.name, ...layout })}`, file);
+		onAdded(dataset);
+		await refresh();
 	};
-	const input = h("input", { type: "file", id, class: "hidden", accept: ACCEPTED_FILE_TYPES, onchange: upload });
-	return h("div", { class: "upload" }, input, h("label", { for: id, ...PLAIN }, label), errorBox);
+	if (!uploads.has(id)) uploads.set(id, createUpload(send));
+	const { element, upload } = uploads.get(id);
+	const onFiles = ([file]) => upload(file).catch((error) => (errorBox.textContent = error.message));
+	return h("div", { class: "upload" }, renderFileButton(label, { id, accept: ACCEPTED_FILE_TYPES }, onFiles), errorBox, element);
+}
+
+/** Make a dataset the default one, which My data shows. */
+export async function selectDataset(dataset) {
+	if (!dataset.is_default) await post(`/datasets/${dataset.id}/select`);
+	await refresh();
 }
 
 export const getDefaultDataset = () => state.datasets.find((dataset) => dataset.is_default);
@@ -73,7 +78,6 @@ export function renderDatasetChoice(id, current, onChange, datasets = state.data
 function renderFeed(dataset) {
 	const feed = findFeed(dataset);
 	if (!feed) return null;
-	const formatMoment = (at) => new Date(at * 1000).toLocaleString([], { dateStyle: "medium", timeStyle: "short" });
 	const age = feed.updated_at == null ? "No reading has arrived yet." : `Last updated ${formatMoment(feed.updated_at)}.`;
 	const problem = feed.error ? `Failing since ${formatMoment(feed.failing_since)}. ${feed.error} To repair it: ${feed.next}` : feed.warning;
 	const skipped = feed.skipped ? ` Skipped: ${feed.skipped.toLocaleString()}, most recently ${feed.skipped_example}.` : "";

@@ -2,12 +2,13 @@
 
 import { actionButton } from "./action-button.js";
 import { isBoosted } from "./boosted-trees.js";
-import { createSelect, renderField, renderSection } from "./controls.js";
+import { createSelect, renderField, renderFold, renderSection } from "./controls.js";
 import { h } from "./dom.js";
 import { renderDropZone } from "./drop-zone.js";
 import { pluralize } from "./format.js";
 import { downloadModel, downloadPredictions } from "./model-api.js";
 import { listTargets } from "./submodels.js";
+import { renderLayoutForm } from "./table-layout.js";
 
 const FORMATS = [
 	["safetensors", "safetensors, for Chinwag"],
@@ -38,10 +39,12 @@ const describeModels = ({ rows, joint_rows, refused, variant }) =>
 
 function renderFilePrediction(route, disclosure) {
 	const status = h("div", { role: "status" });
-	const predict = async (file) => {
+	const layoutForm = h("div");
+	const predict = async (file, layout = {}) => {
 		status.replaceChildren(h("p", {}, `Reading ${file.name} …`));
+		const fold = renderFold("Choose its sheet, or name its columns", renderLayoutForm(["sheet", "header"], layout, (changed) => predict(file, changed)));
 		try {
-			const result = await downloadPredictions(route, file);
+			const result = await downloadPredictions(route, file, layout);
 			status.replaceChildren(
 				h("p", {}, `Predicted ${describeModels(result)} and saved them as ${result.file}.`),
 				result.refused ? h("p", { class: "trouble" }, `No prediction for ${pluralize(result.refused, "row")}.`) : "",
@@ -49,10 +52,12 @@ function renderFilePrediction(route, disclosure) {
 			);
 		} catch (error) {
 			status.replaceChildren(h("p", { class: "trouble" }, error.message));
+			fold.open = true;
 		}
+		layoutForm.replaceChildren(fold);
 	};
 	const note = `You get the same rows back with a prediction for each. The column “probability” is that of the predicted class. ${disclosure}`;
-	return renderSection("Predict a whole file", renderDropZone("Drop a table here, or", note, predict), status);
+	return renderSection("Predict a whole file", renderDropZone("Drop a table here, or", note, predict), status, layoutForm);
 }
 
 export function renderModelDownload(task) {
@@ -62,7 +67,7 @@ export function renderModelDownload(task) {
 		"Use the model elsewhere",
 		target.length > 0 && renderField("Target", target),
 		renderField("File format", format),
-		task.serving.use !== "shared" && h("p", {}, "A personalized, local or auto model may reveal your rows to whoever you give it to."),
+		task.serving.use !== "shared" && h("p", {}, "You get the shared model, unless you have chosen another under Learning. That one may reveal your rows to whoever you give it to."),
 		h("div", {}, actionButton("Download the model", "The model was saved.", () => downloadModel(task, format.value, target.value), { class: "button plain" })),
 	);
 }

@@ -4,8 +4,10 @@ import { actionButton } from "./action-button.js";
 import { get, post } from "./api.js";
 import { computeTicks, renderTable, withTableToggle } from "./charts.js";
 import { createSelect, renderField, renderFold, renderParagraphs, renderSection } from "./controls.js";
+import { selectDataset } from "./dataset-choice.js";
 import { createResponsiveBox, h, s } from "./dom.js";
-import { formatTitle } from "./format.js";
+import { formatDate } from "./format.js";
+import { findDatasetOf } from "./state.js";
 
 const HOUR_S = 3600;
 const DAY_S = 86400;
@@ -38,7 +40,8 @@ const toSeconds = (time) => Date.parse(time.length > 10 ? `${time.slice(0, 19)}Z
 
 function formatMoment(time) {
 	const date = toSeconds(time) * 1000;
-	return time.length > 10 ? `${days.format(date)}, ${clock.format(date)}` : days.format(date);
+	const day = formatDate(date / 1000, "UTC");
+	return time.length > 10 ? `${day}, ${clock.format(date)}` : day;
 }
 
 const listMethodNames = (summary) => ({
@@ -65,24 +68,28 @@ export function renderSeriesAnswers({ series }) {
 	return series.slice(0, MAX_LISTED_ANSWERS).map(renderAnswer);
 }
 
-/** Render the answers of forecast tasks in the place of the form that other tasks have for trying a row. */
-export function renderForecastLinks(tasks) {
-	const renderTask = ({ name, forecast }) =>
-		renderSection(
-			formatTitle(name),
-			h("p", { class: "big" }, describeForecast(forecast)),
-			h("p", { class: "links" }, h("a", { href: `#/learning/${encodeURIComponent(name)}` }, "See the forecast")),
-		);
-	return h("div", {}, h("h1", {}, "A forecast needs no input: it follows this device’s readings."), tasks.map(renderTask));
-}
+/** Render a forecast's answer in the place of the form that other tasks have for trying a row. */
+export const renderForecastAnswer = ({ name, forecast }) =>
+	h(
+		"div",
+		{ class: "narrow" },
+		h("h1", {}, h("span", { class: "asked" }, name), describeForecast(forecast)),
+		h("p", {}, "A forecast needs no input: it follows this device’s readings."),
+		h("p", { class: "links" }, h("a", { href: `#/learning/${encodeURIComponent(name)}` }, "See the forecast")),
+	);
 
 /** Render the recent error of the answer, unless the summary stands for several series. */
 export const renderAccuracy = ({ series, answer }) => !series.length && answer.accuracy.length > 0 && h("p", {}, answer.accuracy.join(" "));
 
 /** Render the warnings about series that may be misread, and about stale and unusual readings. */
-export function renderForecastWarnings(summary) {
+export function renderForecastWarnings(summary, dataset) {
+	const showDataset = async (event) => {
+		event.preventDefault();
+		if (dataset) await selectDataset(dataset);
+		location.hash = "#/data";
+	};
 	const isStale = [summary, ...summary.series].some((each) => each.is_stale);
-	const copyNotice = summary.is_copy && h("p", { class: isStale ? "trouble" : "soft" }, "This task reads an uploaded copy, which gets no new readings. ", h("a", { href: "#/data" }, "Follow the original"));
+	const copyNotice = summary.is_copy && h("p", { class: isStale ? "trouble" : "soft" }, "This task reads an uploaded copy, which gets no new readings. ", h("a", { href: "#/data", onclick: showDataset }, "Follow the original"));
 	if (summary.series.length) return [renderSeriesWarnings(summary.series), copyNotice];
 	const warnings = [summary.doubt].filter(Boolean);
 	if (summary.is_stale) warnings.push(`The readings are stale. The last one is from ${formatMoment(summary.last_reading)}.`);
@@ -151,7 +158,7 @@ export function renderForecastReport(report) {
 			renderColumnName(summary.column),
 			summary.series.length > 0 && h("p", { class: "big" }, describeForecast(single)),
 			renderAccuracy(single),
-			renderForecastWarnings(single),
+			renderForecastWarnings(single, findDatasetOf(report.id)),
 			summary.doubt && renderKindChoice(report),
 			withTableToggle("Forecast", renderChart(report), ["Time", ...Object.values(columns)], listRows),
 			h("p", { class: "soft" }, guide),

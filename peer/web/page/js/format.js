@@ -8,10 +8,6 @@ export const formatNumber = (n) => numberFormat.format(n);
 export const pluralize = (n, one, many = `${one}s`) => `${formatNumber(n)} ${n === 1 ? one : many}`;
 export const spellCount = (n, one, many = `${one}s`) => `${SMALL[n] ?? formatNumber(n)} ${n === 1 ? one : many}`;
 export const formatList = (names) => list.format(names);
-export const formatTitle = (name) => {
-	const text = name.replace(/[-_]+/g, " ");
-	return text[0].toUpperCase() + text.slice(1);
-};
 
 /** Convert a fraction to a whole percentage without ever rounding up to 100. A sum of weights may miss 1 by a rounding error. */
 export const toPercent = (share) => (share < 1 - 1e-9 ? Math.min(Math.round(100 * share), 99) : 100);
@@ -24,16 +20,45 @@ export function formatBytes(n) {
 	return `${n.toFixed(1)}\u00a0GB`;
 }
 
-/** Format a number with fewer decimals as its magnitude grows. Four digits are not grouped, because they may be a year. */
-export const formatAmount = (n) =>
-	n.toLocaleString("en", { useGrouping: "min2", maximumFractionDigits: Math.abs(n) < 10 ? 2 : Math.abs(n) < 100 ? 1 : 0 }).replace("-", "−");
+const MIN_DIGITS = 3;
+const MAX_DIGITS = 15; // A double holds no more decimal digits.
+
+const findExponent = (n) => Math.floor(Math.log10(Math.abs(n)));
+
+/** Format a number with at most this many significant digits. Four digits are not grouped, because they may be a year. */
+function formatDigits(n, digits) {
+	const isExtreme = n !== 0 && (findExponent(n) < -6 || findExponent(n) >= MAX_DIGITS);
+	const options = { useGrouping: "min2", maximumSignificantDigits: digits, notation: isExtreme ? "scientific" : "standard" };
+	return (n || 0).toLocaleString("en", options).replace("E", "e").replaceAll("-", "−");
+}
+
+/** Return the number of significant digits that keeps the integer part of `n`, and two digits of a change by `resolution`. */
+export function countDigits(n, resolution) {
+	const integerDigits = findExponent(n) < MAX_DIGITS ? findExponent(n) + 1 : 0;
+	const resolvingDigits = resolution > 0 ? findExponent(n) - findExponent(resolution) + 2 : 0;
+	return Math.min(Math.max(MIN_DIGITS, integerDigits, resolvingDigits), MAX_DIGITS);
+}
+
+/** Format a computed number. `resolution` is its error, or the spread of the values among which it is shown. */
+export const formatAmount = (n, resolution) => formatDigits(n, countDigits(n, resolution));
+
+/** Format one of the user's own numbers, without rounding it. */
+export const formatExact = (n) => formatDigits(n, MAX_DIGITS);
 
 /** Format a nonzero number below `limit` in scientific notation, which needs less room. Return null for any other number. */
 export const formatTiny = (n, limit) => (n && Math.abs(n) < limit ? n.toExponential(1).replace(".0e", "e") : null);
 
 const toDate = (seconds) => new Date(seconds * 1000);
-export const formatTime = (seconds) => toDate(seconds).toLocaleTimeString("en-GB", { hour: "2-digit", minute: "2-digit" });
-export const formatDate = (seconds) => toDate(seconds).toLocaleDateString("en-GB", { day: "numeric", month: "long" });
+const CLOCK = { hour: "2-digit", minute: "2-digit" };
+const DATE = { day: "numeric", month: "long", year: "numeric" };
+
+/** Format a time of day in the browser's zone, for an axis label. */
+export const formatClock = (seconds) => toDate(seconds).toLocaleTimeString("en-GB", CLOCK);
+
+/** Format a time of day, and name the browser's zone. The device may be in another one. */
+export const formatTime = (seconds) => toDate(seconds).toLocaleTimeString("en-GB", { ...CLOCK, timeZoneName: "short" });
+export const formatDate = (seconds, timeZone) => toDate(seconds).toLocaleDateString("en-GB", { ...DATE, timeZone });
+export const formatMoment = (seconds) => `${formatDate(seconds)}, ${formatTime(seconds)}`;
 
 /** Format a short date for an axis label. */
 export const formatShortDate = (seconds) =>
@@ -61,4 +86,14 @@ export function nameClasses(labels) {
 	return formatList(others > 1 ? [...labels.slice(0, MAX_NAMED_CLASSES), `${formatNumber(others)} more`] : labels);
 }
 
-export const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
+let userNames = [];
+
+/** Set the names of devices, tasks, columns and classes, whose case must not change at the start of a sentence. */
+export function setUserNames(names) {
+	userNames = names;
+}
+
+export function capitalize(text) {
+	const startsWith = (name) => name && text.startsWith(name) && !/^\p{L}/u.test(text.slice(name.length));
+	return userNames.some(startsWith) ? text : text[0].toUpperCase() + text.slice(1);
+}

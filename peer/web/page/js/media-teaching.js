@@ -4,7 +4,7 @@ import { buildUrl, get, post } from "./api.js";
 import { createInput, createSelect, renderField, renderSection } from "./controls.js";
 import { h } from "./dom.js";
 import { pluralize } from "./format.js";
-import { choose, NOUNS, renderProgress, renderStoredExample } from "./media-files.js";
+import { ask, choose, NOUNS, renderProgress, renderStoredExample } from "./media-files.js";
 import { sharesAtOnce } from "./share-now.js";
 import { teachBatch } from "./teaching-batch.js";
 
@@ -117,7 +117,11 @@ export function createTaughtList(getCard, getClasses, medium, onChanged) {
 			const changed = await settleLabel(choice.read(), relabel, question);
 			if (changed !== null) await onChanged(`Moved the ${NOUNS[medium]} to ${changed}.`);
 		};
-		const remove = () => post(`${getRoute()}/${key}/delete`).then(({ notes }) => onChanged([`Deleted the ${NOUNS[medium]}.`, ...notes].join(" ")));
+		const remove = async (question) => {
+			if (!(await ask(question, `Delete this ${NOUNS[medium]} for good?`, "Delete for good"))) return;
+			const { notes } = await post(`${getRoute()}/${key}/delete`);
+			await onChanged([`Deleted the ${NOUNS[medium]}.`, ...notes].join(" "));
+		};
 		const buttons = h("div", { class: "acts" }, renderButton("Save", () => form.run(save)), renderButton("Delete", () => form.run(remove), "button plain"));
 		const warning = sharesAtOnce(getCard()) && h("p", {}, `A change is shared at once, so the others could work out the values of this ${NOUNS[medium]}.`);
 		const form = createForm(warning, choice.element, buttons);

@@ -6,7 +6,7 @@ import { createClassList } from "./class-list.js";
 import { renderSection } from "./controls.js";
 import { h, announce } from "./dom.js";
 import { renderModelDownload } from "./downloads.js";
-import { formatAmount, formatList, formatNumber, formatTitle, pluralize } from "./format.js";
+import { formatAmount, formatList, formatNumber, pluralize } from "./format.js";
 import { makeReadable } from "./media-conversion.js";
 import { checkSizes, drawPreview, getMedium, NOUNS, renderFileChoice, renderProgress, renderStoredExample } from "./media-files.js";
 import { createTaughtList, renderButton, renderTeaching } from "./media-teaching.js";
@@ -94,7 +94,7 @@ function createView(firstTask) {
  */
 function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught) {
 	const noun = NOUNS[medium];
-	const title = h("span", { class: "asked" }, getCard().about || formatTitle(getCard().name));
+	const title = h("span", { class: "asked" }, getCard().about || getCard().name);
 	const answer = h("div", { class: "answer" });
 	const previews = h("ul", { class: "mistakes image chosen" });
 	const count = h("p", { role: "status" });
@@ -189,9 +189,9 @@ function renderChosen(item, medium, isOneOfSeveral, onRemove) {
 	return element;
 }
 
-function nameAnswer({ answer, chances, unfamiliar }) {
+function nameAnswer({ answer, chances, margin, unfamiliar }) {
 	if (unfamiliar) return NONE_OF_THESE;
-	return chances ? formatTitle(answer) : formatAmount(answer);
+	return chances ? answer : formatAmount(answer, margin);
 }
 
 /** Return the heading and the details for several answers. */

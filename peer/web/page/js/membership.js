@@ -2,9 +2,9 @@
 
 import { actionButton } from "./action-button.js";
 import { get, post } from "./api.js";
-import { createInput, renderField, renderFold } from "./controls.js";
+import { checkFields, createInput, renderField, renderFold } from "./controls.js";
 import { h, renderCommand } from "./dom.js";
-import { formatDate, formatList, formatTime, pluralize } from "./format.js";
+import { formatList, formatMoment, pluralize } from "./format.js";
 import { renderRequestCard, renderShortForm } from "./request-card.js";
 import { renderNotice } from "./request-notices.js";
 import { isOnline, state } from "./state.js";
@@ -38,13 +38,20 @@ export const renderExpiryNotices = () =>
 		.filter(({ kind }) => ["expiring", "revocation-pending", "restored"].includes(kind))
 		.map(({ kind, message }) => renderNotice(`${message} `, ADVICE[kind], ...(kind === "restored" ? ["#/sharing", "See Sharing"] : ["#/devices", "See devices"])));
 
+/** A network starts with one inviter. That is advice, and becomes a warning only once there is none. */
+const isAdvice = ({ kind }) => kind === "single-inviter" && state.status.membership.inviters.length > 0;
+
 export function renderMembershipWarnings() {
-	const { inviters } = state.status.membership;
-	const advise = (kind) => (kind === "single-inviter" && !inviters.length ? ADVICE.expiring : ADVICE[kind]);
+	const advise = (kind) => (kind === "single-inviter" ? ADVICE.expiring : ADVICE[kind]);
 	return listWarnings()
-		.filter(({ kind }) => kind !== "revocation-pending")
+		.filter((warning) => warning.kind !== "revocation-pending" && !isAdvice(warning))
 		.map(({ kind, message }) => renderNotice(`${message} `, advise(kind)));
 }
+
+export const renderInviterAdvice = () =>
+	listWarnings()
+		.filter(isAdvice)
+		.map(({ kind, message }) => h("p", { class: "soft origin" }, `${message} ${ADVICE[kind]}`));
 
 /** Render a sentence of the daemon, in which backticks enclose commands. */
 function renderSentence(sentence) {
@@ -100,33 +107,33 @@ function renderConsentMove({ id, terms }, founder) {
 	return renderFold(`Move your standing consent for ${terms.dataset_name} from ${terms.device_name} to ${founder.name}`, form);
 }
 
-const formatExpiry = (seconds) => `${formatDate(seconds)}, ${formatTime(seconds)}`;
-
 /** Offer an invitation for several devices, and list the open invitations so that they can be withdrawn. */
 export function renderSharedInvitations() {
 	if (!state.status.may_invite) return null;
-	const devices = createInput("invite-devices", { type: "number", min: 1, value: 10 });
-	const days = createInput("invite-days", { type: "number", min: 1, max: 30, value: 1 });
+	const devices = createInput("invite-devices", { type: "number", min: 1, value: 10, required: true });
+	const days = createInput("invite-days", { type: "number", min: 1, max: 30, value: 1, required: true });
 	const create = async () => {
+		checkFields(devices, days);
 		links.shared = await post("/invites", { devices: Number(devices.value), ttl_s: Math.round(Number(days.value) * DAY_S) });
 	};
 	const open = h("div", { class: "stack" });
+	const shown = links.shared;
+	const warning = h("p", {}, "Run this on each device. Anyone with the link can join without comparing words, so treat it like a password.");
+	const link = shown && h("div", {}, warning, renderCommand(`chinwag setup ${shown.link}`));
 	const fold = renderFold(
 		"Invite several devices, or withdraw an invitation",
 		renderField("Number of devices", devices),
 		renderField("Days for which the link works", days),
 		h("div", { class: "acts" }, actionButton("Create the link", "The link is ready.", create, { class: "button plain" })),
-		links.shared && [
-			h("p", {}, "Run this on each device. Anyone with the link can join without comparing words, so treat it like a password."),
-			renderCommand(`chinwag setup ${links.shared.link}`),
-		],
+		link,
 		open,
 	);
-	fold.open = Boolean(links.shared);
-	get("/invites").then(
-		({ invites }) => open.replaceChildren(...invites.map(renderOpenInvitation)),
-		(error) => open.replaceChildren(h("p", {}, error.message)),
-	);
+	fold.open = Boolean(shown);
+	const showOpen = ({ invites }) => {
+		open.replaceChildren(...invites.map(renderOpenInvitation));
+		if (shown && !invites.some(({ id }) => id === shown.id)) link.remove(); // It was withdrawn elsewhere, or is used up.
+	};
+	get("/invites").then(showOpen, (error) => open.replaceChildren(h("p", {}, error.message)));
 	return fold;
 }
 
@@ -137,7 +144,7 @@ function renderOpenInvitation({ id, devices, expires }) {
 		for (const kind of Object.keys(links)) if (links[kind]?.id === id) links[kind] = null;
 	};
 	const button = actionButton(`Withdraw ${id}`, "The invitation was withdrawn.", withdraw, { class: "button plain" });
-	return h("div", { class: "acts" }, h("p", {}, `Open for ${admits} until ${formatExpiry(expires)}.`), button);
+	return h("div", { class: "acts" }, h("p", {}, `Open for ${admits} until ${formatMoment(expires)}.`), button);
 }
 
 /** Offer to make this device the founder, or to create another recovery link if it has become that. */
@@ -156,7 +163,7 @@ export function renderRecovery() {
 		],
 		h("div", { class: "acts" }, actionButton(label, "The recovery link is ready.", create, { class: "button plain" })),
 		links.recovery && [
-			h("p", {}, `On each other device, paste this link under “This device was invited”. It admits only members, until ${formatExpiry(links.recovery.expires)}.`),
+			h("p", {}, `On each other device, paste this link under “This device was invited”. It admits only members, until ${formatMoment(links.recovery.expires)}.`),
 			renderCommand(links.recovery.link, "Copy the link"),
 		],
 	);

@@ -1,6 +1,6 @@
 // Client for the endpoints that evaluate, select and download a task's model.
 
-import { fetchRoute, get, post } from "./api.js";
+import { fetchRoute, get, post, toError } from "./api.js";
 import { h } from "./dom.js";
 
 const REVOKE_URL_MS = 60_000; // A browser may still be reading the file after the click.
@@ -15,16 +15,13 @@ export function downloadModel({ id, name }, format, target) {
 	return download(`/models/${id}/export?${query}`, undefined, ({ variant }) => `${[name, target, variant].filter(Boolean).join("-")}.${format}`);
 }
 
-export const downloadPredictions = (route, file) =>
-	download(`${route}/file?name=${encodeURIComponent(file.name)}`, file, () => `${file.name.replace(/\.[^.]*$/, "")}-predictions.csv`);
+export const downloadPredictions = (route, file, layout) =>
+	download(`${route}/file?${new URLSearchParams({ name: file.name, ...layout })}`, file, () => `${file.name.replace(/\.[^.]*$/, "")}-predictions.csv`);
 
 /** Save a response as a file and return the daemon's description of it, with the `file` name added. */
 async function download(path, body, formatName) {
 	const response = await fetchRoute(path, { method: body ? "POST" : "GET", body });
-	if (!response.ok) {
-		const { error, next } = await response.json();
-		throw Object.assign(new Error(error), { next });
-	}
+	if (!response.ok) throw toError(await response.json(), response.status);
 	const result = JSON.parse(response.headers.get("X-Chinwag-Result")),
 		href = URL.createObjectURL(await response.blob());
 	h("a", { href, download: formatName(result) }).click();

@@ -5,7 +5,7 @@ import { accept } from "./api.js";
 import { renderPlot, renderTable, withTableToggle } from "./charts.js";
 import { createSelect, renderField, renderSection, VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
-import { formatNumber, formatTiny, formatTitle, pluralize, toPercent } from "./format.js";
+import { capitalize, formatAmount, formatNumber, pluralize, toPercent } from "./format.js";
 import { setServing } from "./model-api.js";
 import { renderNetworkAdvice } from "./model-question.js";
 import { isTraining } from "./state.js";
@@ -30,13 +30,8 @@ const METRIC_NAMES = {
 };
 
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
-function format(n) {
-	if (n == null) return "–";
-	if (n === 0) return "0"; // This includes negative zero.
-	const isModerate = Math.abs(n) < 10 && Math.abs(n) >= 0.01;
-	const text = isModerate ? n.toFixed(3) : (formatTiny(n, 1e-4) ?? digits.format(n));
-	return text.replaceAll("-", "−");
-}
+const format = (n) => (n == null ? "–" : formatAmount(n));
+const formatUnitless = (n) => (n == null ? "–" : (Math.abs(n) < 0.0005 ? 0 : n).toFixed(3).replace("-", "−"));
 
 let servingFields = {}; // The fields outlive re-rendering, so that a model update does not undo a choice that was not applied yet.
 
@@ -73,13 +68,12 @@ export function renderHiddenClass({ id, serving, assessment }) {
 	return h("div", { class: "advice" }, h("p", {}, text), button);
 }
 
-/** Render the form that selects the served model and its decision rule. `report` is undefined until it has loaded. */
+/** Return the advice on the served model, and the form that selects it and its decision rule. `report` is undefined until it has loaded. */
 export function renderServing(task, card, report) {
 	const { id, serving, assessment, auto_gain: gain } = task;
 	const { positive: suggested, rare_class: rare, better, hidden_class: hidden } = report ?? assessment ?? {};
 	const { use, balanced, threshold, positive, button } = getServingFields(id, serving, card.classes, suggested);
-	return renderSection(
-		"Which model answers",
+	const advice = [
 		renderHiddenClass(task),
 		hidden && renderNetworkAdvice(task, card),
 		renderAutoGain(task),
@@ -88,6 +82,9 @@ export function renderServing(task, card, report) {
 			!hidden &&
 			!hasDecisionRule(serving) &&
 			h("p", { class: "trouble" }, `“${rare.name}” is rare (${digits.format(100 * rare.share)} %). Equal class weights find more, at the cost of false alarms.`),
+	];
+	const form = renderSection(
+		"Which model answers",
 		renderField("This device answers with", use),
 		report && serving.use !== report.served && ["best", "auto"].includes(serving.use) && h("p", {}, `Cross-validation on your training rows chose the ${report.served} model.`),
 		report?.served === "auto" && h("p", {}, "Cross-validation on your training rows chose how to adapt the model to this device."),
@@ -96,6 +93,7 @@ export function renderServing(task, card, report) {
 		h("div", {}, button),
 		h("p", { class: "soft" }, "This choice applies to this device only and sends nothing."),
 	);
+	return [advice, form];
 }
 
 /** List what several thresholds find and flag wrongly on the test rows, with a button that applies each. */
@@ -113,15 +111,16 @@ export function renderThresholds({ id, serving }, { positive, positive_rows: nPo
 	);
 }
 
-export const renderReport = (task, report) => [
-	Object.entries(report.suggested_split).map(([option, column]) => renderSplitAdvice(task, option, column)),
+export const renderReport = (report) => [
 	renderMetrics(report),
-	renderSection(report.classes.length ? "Ranking and calibration" : "Residuals", h("div", { class: "plots" }, renderPlots(report))),
+	renderPlots(report).length > 0 && renderSection(report.classes.length ? "Ranking and calibration" : "Residuals", h("div", { class: "plots" }, renderPlots(report))),
 	report.classes.length > 0 && report.classes.length <= MAX_CONFUSION_CLASSES && renderConfusion(report),
 	report.coefficients.length > 0 && renderCoefficients(report),
 ];
 
-function renderSplitAdvice(task, option, column) {
+export const renderSplitAdvice = (task, report) => Object.entries(report.suggested_split).map(([option, column]) => renderSplitOption(task, option, column));
+
+function renderSplitOption(task, option, column) {
 	const [problem, remedy] =
 		option === "split_by"
 			? [`Rows with the same ${column} are used for both learning and testing`, "Keep them together"]
@@ -135,16 +134,22 @@ function renderSplitAdvice(task, option, column) {
 }
 
 function renderMetrics({ scores, served, test_rows: rows, classes, positive }) {
-	const cell = ({ value, low, high }) => [format(value), low != null && h("small", { class: "interval" }, `${format(low)} to ${format(high)}`)];
+	const cell = ({ value, low, high }, metric) => {
+		// The errors have the unit of the target. The other metrics have none, so three decimals suffice.
+		const show = ["rmse", "mae"].includes(metric) ? formatAmount : formatUnitless;
+		return [value == null ? "–" : show(value), low != null && h("small", { class: "interval" }, `${show(low)} to ${show(high)}`)];
+	};
 	const hasIntervals = Object.values(scores.shared).some(({ low }) => low != null);
 	// A phone shows only the first columns.
-	const names = Object.keys(scores).sort((a, b) => (b === served) - (a === served));
+	const isRedundant = (name) => name === "local" && "alone" in scores && served !== "local";
+	const names = Object.keys(scores).filter((name) => !isRedundant(name));
+	names.sort((a, b) => (b === served) - (a === served));
 	return renderSection(
 		"Scores in detail",
 		renderTable(
 			"Scores in detail",
-			["Metric", ...names.map((name) => [formatTitle(name), name === served && h("small", { class: "interval" }, "in use")])],
-			Object.keys(scores.shared).map((metric) => [METRIC_NAMES[metric], ...names.map((name) => cell(scores[name][metric]))]),
+			["Metric", ...names.map((name) => [capitalize(name), name === served && h("small", { class: "interval" }, "in use")])],
+			Object.keys(scores.shared).map((metric) => [METRIC_NAMES[metric], ...names.map((name) => cell(scores[name][metric], metric))]),
 		),
 		h(
 			"p",

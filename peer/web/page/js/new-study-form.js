@@ -45,9 +45,13 @@ function createDeclaration(column, index) {
 		if (!text && isRequired) throw new Error(`Fill in “${label}”, or leave that column out.`);
 		if (!text) return;
 		const isRange = kind !== "category" && !text.includes(",");
-		const values = text.split(isRange ? /:|\.\.| to / : ",").map((value) => value.trim()).filter(Boolean);
+		const values = (kind === "category" ? text : text.replace(/^=/, "")).split(isRange ? /:|\.\.| to / : ",").map((value) => value.trim()).filter(Boolean);
 		const isUnreadable = kind !== "category" && !values.map(Number).every(Number.isFinite);
 		if (isUnreadable || (isRange && values.length !== 2)) throw new Error(`“${label}” cannot be read. ${example}.`);
+		// Two numbers could be the ends of a range or the only two values. Only codes such as 0, 1 leave no doubt.
+		if (kind !== "category" && !isRange && values.length === 2 && Math.abs(values[1] - values[0]) > 1 && !text.startsWith("=")) {
+			throw new Error(`Is “${text}” under “${label}” a range? Write ${values.join(":")} for a range, or =${text} for exactly these two values.`);
+		}
 		if (isRange) terms.ranges[column.name] = values.map(Number);
 		else terms.categories[column.name] = values;
 	}

@@ -4,11 +4,12 @@ import { actionButton } from "./action-button.js";
 import { get, post } from "./api.js";
 import { renderParagraphs } from "./controls.js";
 import { h } from "./dom.js";
+import { nameDevice } from "./sharing-record.js";
 import { state } from "./state.js";
 
 const MAX_NAME_POLLS = 50;
 const NAME_POLL_MS = 200;
-const BEST_MODEL_NOTE = "Each device answers with the best model for its rows. You can change that for a task under “How it learned”.";
+const BEST_MODEL_NOTE = "Each device answers with the best model for its rows. You can change that for a task under Learning.";
 
 export const renderOwnDevicesForm = () =>
 	renderParagraphs([...state.ownDevices.form, BEST_MODEL_NOTE, "To stop sharing at any time, choose “Pause everything” under Sharing."], "soft");
@@ -25,25 +26,34 @@ async function waitForName(id) {
 	}
 }
 
-async function allowInviter(inviter) {
+async function allowInviter(inviter, dataset) {
 	await waitForName(inviter);
-	await post("/standing-grants", { device: inviter, until: null, open_tasks: true, later_columns: true });
+	await post("/standing-grants", { device: inviter, source: dataset.id, until: null, open_tasks: true, later_columns: true });
 }
 
-/** Record the answer. A device that was invited and has data also gives its inviter standing consent. */
+/** Return the datasets that the consent could cover: the default one, or else all. An upload on a request does not become the default. */
+function listCandidates() {
+	const defaults = state.datasets.filter((dataset) => dataset.is_default);
+	return defaults.length ? defaults : state.datasets;
+}
+
+/** Record the answer. A device that was invited also gives its inviter standing consent, if it is clear for which dataset. */
 export async function agreeToOwnDevices() {
 	const { inviter } = await post("/own-devices");
-	if (inviter && state.datasets.some((dataset) => dataset.is_default)) await allowInviter(inviter);
+	const datasets = listCandidates();
+	if (inviter && datasets.length === 1) await allowInviter(inviter, datasets[0]);
 }
 
-/** Render the last step for an owner who answered before this device had any data. */
+/** Render the last step for an owner whose answer has not led to a standing consent yet. */
 export function renderPendingConsent() {
 	const { is_agreed: isAgreed, inviter } = state.ownDevices;
-	const dataset = state.datasets.find((each) => each.is_default);
-	if (!isAgreed || !inviter || !dataset || state.standing.some((grant) => grant.terms.device === inviter)) return null;
-	const name = state.peers.find((peer) => peer.id === inviter)?.name ?? "the first device";
-	const question = h("strong", {}, `Use ${dataset.name} for the tasks of ${name}? `);
+	const isSettled = state.standing.some((grant) => grant.terms.device === inviter && grant.state !== "damaged");
+	if (!isAgreed || !inviter || isSettled || state.status.is_revoked) return null;
+	const name = nameDevice(inviter, "the first device");
+	const datasets = listCandidates();
+	if (!datasets.length) return h("div", { class: "ask" }, h("p", {}, `Requests from ${name} still ask you first, because this device has no data yet.`));
+	const question = h("strong", {}, `Use ${datasets.length > 1 ? "a dataset" : datasets[0].name} for the tasks of ${name}? `);
 	const consequence = "You said that all these devices are yours, so this one would take part without asking.";
-	const button = actionButton(`Use ${dataset.name}`, "Saved.", () => allowInviter(inviter));
-	return h("div", { class: "ask" }, h("p", {}, question, consequence), h("div", {}, button));
+	const buttons = datasets.map((dataset) => h("div", {}, actionButton(`Use ${dataset.name}`, "Saved.", () => allowInviter(inviter, dataset))));
+	return h("div", { class: "ask" }, h("p", {}, question, consequence), buttons);
 }

@@ -13,10 +13,18 @@ export function patchChildren(box, ...children) {
 	while (box.childNodes.length > nodes.length) box.lastChild.remove();
 }
 
+const listFocusable = (node) => [...(node.querySelectorAll?.("a, button, input, select, summary, [tabindex]") ?? [])];
+
+function replaceKeepingFocus(existing, child) {
+	const focused = listFocusable(existing).indexOf(document.activeElement);
+	existing.replaceWith(child);
+	listFocusable(child)[focused]?.focus({ preventScroll: true });
+}
+
 function patchNode(existing, child) {
 	const isOther = existing.nodeName !== child.nodeName || existing.id !== child.id;
 	// Buttons are replaced, because patching would keep their old listeners.
-	if (isOther || child.nodeName === "BUTTON" || child.querySelector?.("button")) existing.replaceWith(child);
+	if (isOther || child.nodeName === "BUTTON" || child.querySelector?.("button")) replaceKeepingFocus(existing, child);
 	else if (child.nodeType === Node.TEXT_NODE) existing.data = child.data;
 	else {
 		for (const { name } of [...existing.attributes]) if (!child.hasAttribute(name)) existing.removeAttribute(name);

@@ -1,7 +1,9 @@
 // The banners on Home: the device's warnings, waiting requests, and those that standing consent has accepted.
 
 import { h } from "./dom.js";
+import { formatList } from "./format.js";
 import { isOwnTask } from "./request-card.js";
+import { nameDevice } from "./sharing-record.js";
 import { getApprovals, getOffers, getStudyRequests, getVerticalRequests, state } from "./state.js";
 
 const ACCEPTANCE_NOTICE_S = 86_400; // How long Home announces a request that standing consent has accepted.
@@ -20,16 +22,17 @@ function renderOfferNotice(card) {
 	return renderRequestNotice(card.form, card.author_name);
 }
 
-function renderAcceptanceNotices({ accepted, terms }) {
-	const recent = accepted.filter(({ at }) => Date.now() / 1000 - at < ACCEPTANCE_NOTICE_S);
-	const reason = `${terms.device_name} has your standing consent.`;
-	return recent.map(({ name }) => renderNotice(`This device joined ${name}. `, reason, "#/sharing", "See sharing"));
+function renderAcceptanceNotices({ accepted, running, terms, state: validity }) {
+	if (validity !== "active") return [];
+	const recent = accepted.filter(({ at, name }) => running.includes(name) && Date.now() / 1000 - at < ACCEPTANCE_NOTICE_S);
+	const reason = `${nameDevice(terms.device, terms.device_name)} has your standing consent.`;
+	return recent.length ? renderNotice(`This device joined ${formatList(recent.map(({ name }) => name))}. `, reason, "#/sharing", "See sharing") : [];
 }
 
 export function renderRequestNotices() {
-	const offers = state.status.is_revoked ? [] : getOffers();
+	if (state.status.is_revoked) return [];
 	return [
-		...offers.map(renderOfferNotice),
+		...getOffers().map(renderOfferNotice),
 		...getApprovals().map((approval) => renderRequestNotice(approval.per_site_form ?? approval.form)),
 		...getVerticalRequests().map((task) => renderRequestNotice(task.state === "offered" ? task.form : task.request_form)),
 		...getStudyRequests().map((study) => renderRequestNotice(study.held_forms[0] ?? study.form, study.analyst, `#/studies/${study.id}`)),

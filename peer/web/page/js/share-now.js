@@ -5,7 +5,8 @@ import { post } from "./api.js";
 import { h } from "./dom.js";
 import { formatList, pluralize } from "./format.js";
 import { getMedium, NOUNS } from "./media-files.js";
-import { getCard, holdsCurrentRows, isOnline, refresh, state, updateState } from "./state.js";
+import { describeSharing } from "./sharing-record.js";
+import { findSharing, getCard, holdsCurrentRows, refresh, state, updateState } from "./state.js";
 import { describeWait, renderApproval } from "./task-progress.js";
 
 const POLL_MS = 500;
@@ -92,9 +93,9 @@ export function renderShareNow(task, isExpected) {
 
 /** Say what has become of a change in a task that needs no approval. */
 function describeSent(task) {
-	const partners = state.peers.filter((peer) => isOnline(peer) && peer.tasks.includes(task.name));
+	const partners = findSharing(task.id)?.devices.filter((device) => !device.obstacle) ?? [];
 	if (task.wait) return describeObstacle(task);
-	if (!partners.length) return "This will be shared as soon as another device is online.";
+	if (!partners.length) return describeSharing(task.id);
 	if (!task.classes || task.classes.waiting.length || !holdsCurrentRows(task)) return "Sharing …";
 	return `Shared with ${formatList(partners.map(({ name }) => name))}.`;
 }

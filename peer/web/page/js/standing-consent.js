@@ -2,10 +2,11 @@
 
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
-import { createCheckbox, createSelect, readEndOfDay, renderCheckbox, renderField, renderFold, renderSection, UPDATE_POLICIES, DEFAULT_AND_VARIANTS } from "./controls.js";
+import { checkFields, createCheckbox, createSelect, readEndOfDay, renderCheckbox, renderField, renderFold, renderSection, toDateValue, UPDATE_POLICIES, DEFAULT_AND_VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
 import { formatList } from "./format.js";
 import { renderAnswerButtons, renderRequestCard, renderShortForm } from "./request-card.js";
+import { nameDevice } from "./sharing-record.js";
 import { state } from "./state.js";
 
 const PLAIN = { class: "button plain" };
@@ -26,7 +27,7 @@ export async function offerStandingConsent(id, author) {
 	const isEarlier = (request) => request.id !== id && request.decision !== "offered";
 	const hasEarlierTask = state.tasks.some((card) => card.author_name === author && isEarlier(card));
 	const hasEarlierStudy = state.studies.some((study) => study.analyst === author && isEarlier(study));
-	if (hasEarlierTask || hasEarlierStudy || state.standing.some((grant) => grant.terms.device_name === author)) return;
+	if (hasEarlierTask || hasEarlierStudy || state.standing.some((grant) => grant.terms.device_name === author && grant.state !== "damaged")) return;
 	const { draft } = await post("/standing-grants/suggest", { id });
 	if (!draft) return;
 	const trees = createCheckbox();
@@ -67,8 +68,20 @@ export function renderRemainingConsent(author) {
 	);
 }
 
+const isRemoved = (id) => state.peers.some((peer) => peer.id === id && peer.state === "revoked");
+const isInForce = (grant) => grant.state === "active" && !isRemoved(grant.terms.device);
+
+/** The reason why a standing consent accepts nothing more, by its state. */
+const LAPSES = {
+	active: "That device was removed, so it can make no more requests.",
+	ended: "Its last day has passed, so new requests ask you first.",
+	revoked: "You have revoked it, so new requests ask you first.",
+	damaged: "It was given before this device joined again, or its stored terms were altered. New requests ask you first, unless you give it again below.",
+};
+
 export function renderStandingConsent() {
-	const grants = state.standing.filter((grant) => grant.state === "active" || grant.running.length);
+	if (state.status.is_revoked) return null;
+	const grants = state.standing.filter((grant) => isInForce(grant) || grant.running.length);
 	const peers = state.peers.filter((peer) => peer.state !== "revoked" && peer.id !== state.status.peer);
 	if (!form?.open) form = peers.length > 0 && state.datasets.length > 0 ? renderForm(peers) : null;
 	if (!grants.length && !form) return null;
@@ -82,9 +95,10 @@ function renderGrant(grant) {
 	const description = h(
 		"div",
 		{},
-		h("h3", {}, `Requests from ${grant.terms.device_name}${isActive ? "" : ` (${grant.state})`}`),
+		h("h3", {}, `Requests from ${nameDevice(grant.terms.device, grant.terms.device_name)}`),
+		!isInForce(grant) && h("p", {}, h("strong", {}, "No longer in force. "), LAPSES[grant.state]),
 		grant.running.length > 0 && h("p", {}, h("mark", {}, `Accepted without asking: ${formatList(grant.running)}.`)),
-		renderTerms(grant),
+		isInForce(grant) && renderTerms(grant),
 	);
 	const buttons = [isActive && revoke("Revoke", false), grant.running.length > 0 && revoke(isActive ? "Revoke and leave these" : "Leave these", true)];
 	return h("li", {}, description, h("div", { class: "acts" }, buttons));
@@ -101,7 +115,7 @@ function renderForm(peers) {
 	const exactAnswers = createCheckbox();
 	const exactTimes = createCheckbox();
 	const epsilon = h("input", { id: "standing-epsilon", type: "number", min: 0.1, max: 100, step: "any" });
-	const until = h("input", { id: "standing-until", type: "date" });
+	const until = h("input", { id: "standing-until", type: "date", min: toDateValue() });
 	const hasNoEnd = createCheckbox();
 	const use = createSelect("standing-use", DEFAULT_AND_VARIANTS);
 	hasNoEnd.onchange = () => (until.disabled = hasNoEnd.checked);
@@ -114,6 +128,7 @@ function renderForm(peers) {
 		columns.replaceChildren(h("legend", {}, "Columns that requests may read"), ...ticks);
 	}
 	async function showReview() {
+		checkFields(epsilon, until);
 		const body = {
 			device: device.value,
 			source: dataset.value,

@@ -4,9 +4,10 @@ import { actionButton } from "./action-button.js";
 import { buildUrl, get, post } from "./api.js";
 import { renderSection } from "./controls.js";
 import { h } from "./dom.js";
-import { formatTime } from "./format.js";
-import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
-import { findDatasetOf } from "./state.js";
+import { formatMoment } from "./format.js";
+
+/** The daemon calls a question "refused" whoever has ended it, and its error says who. */
+const STATE_SUFFIXES = { answered: "", waiting: " (waiting)", running: " (running)", refused: " (not answered)", missed: " (missed)" };
 
 export function renderTable([header, ...rows], label) {
 	const head = header.map((name) => h("th", { scope: "col" }, name));
@@ -39,16 +40,16 @@ export function createQuestionLog(path) {
 	const update = (questions, study) => {
 		section.hidden = !questions.length;
 		for (const question of questions) {
-			const isHeld = study.held.includes(question.number);
-			const [old, key] = [items.get(question.number), JSON.stringify([question, isHeld])];
+			const [old, key] = [items.get(question.number), JSON.stringify(question)];
 			if (old?.key === key) continue;
-			const isOpen = question.state === "waiting" || (question.number > 1 && (old?.node.firstChild.open ?? question === questions.at(-1)));
-			const form = study.held_forms[study.held.indexOf(question.number)];
-			const options = { isOpen, form, dataset: findDatasetOf(study.id)?.name, mayCancel: study.is_analyst };
+			const isHeld = study.held.includes(question.number); // The request at the top of the page shows it.
+			const wasOpen = old ? old.isHeld || old.node.firstChild.open : question === questions.at(-1);
+			const isOpen = question.state === "waiting" ? !isHeld : question.number > 1 && wasOpen;
+			const options = { isOpen, mayCancel: study.is_analyst };
 			const node = renderEntry(question, `${path}/questions/${question.number}`, options);
 			if (old) old.node.replaceWith(node);
 			else list.prepend(node);
-			items.set(question.number, { key, node });
+			items.set(question.number, { key, node, isHeld });
 		}
 	};
 	const reveal = (number) => {
@@ -59,7 +60,7 @@ export function createQuestionLog(path) {
 	return { section, update, reveal };
 }
 
-function renderEntry(question, path, { isOpen, form, dataset, mayCancel }) {
+function renderEntry(question, path, { isOpen, mayCancel }) {
 	const body = h("div", { class: "stack" });
 	const plain = { class: "button plain" };
 	if (question.error) body.append(h("p", { class: question.state === "missed" ? "soft" : "trouble" }, question.error));
@@ -67,8 +68,6 @@ function renderEntry(question, path, { isOpen, form, dataset, mayCancel }) {
 		const actions = [
 			mayCancel && actionButton("Cancel the question", "Cancelled.", () => post(`${path}/cancel`), plain),
 		];
-		const review = (approve) => () => post(`${path}/review`, { approve });
-		if (form) body.append(renderRequestCard(renderRequestTitle(form), renderShortForm(form, dataset), renderAnswerButtons(review(true), review(false))));
 		body.append(h("p", { role: "status" }, question.wait?.text ?? "Waiting for the devices …"), h("div", { class: "acts" }, actions));
 	}
 	const ontoggle = async ({ target }) => {
@@ -76,7 +75,7 @@ function renderEntry(question, path, { isOpen, form, dataset, mayCancel }) {
 		const full = await get(path).catch((error) => ({ error: error.message }));
 		body.replaceChildren(full.error ? h("p", { class: "trouble" }, full.error) : renderAnswer(full, path));
 	};
-	const facts = h("p", { class: "soft small" }, [question.title && question.text, question.at && formatTime(question.at), question.devices.join(", "), question.absent?.length > 0 && `without ${question.absent.join(", ")}`].filter(Boolean).join(" · "));
-	const title = `${question.number}. ${question.title ?? question.text}${question.state === "answered" ? "" : ` (${question.state})`}`;
+	const facts = h("p", { class: "soft small" }, [question.title && question.text, question.at && formatMoment(question.at), question.devices.join(", "), question.absent?.length > 0 && `without ${question.absent.join(", ")}`].filter(Boolean).join(" · "));
+	const title = `${question.number}. ${question.title ?? question.text}${STATE_SUFFIXES[question.state]}`;
 	return h("li", {}, h("details", { open: isOpen, ontoggle }, h("summary", {}, title), facts, body));
 }

@@ -2,7 +2,7 @@
 
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
-import { createCheckbox, createInput, createSelect, renderCheckbox, renderField } from "./controls.js";
+import { checkFields, createCheckbox, createInput, createSelect, renderCheckbox, renderField } from "./controls.js";
 import { h } from "./dom.js";
 import { renderAnswer } from "./study-log.js";
 import { describeColumns } from "./study-terms.js";
@@ -23,11 +23,11 @@ const KINDS = {
 	crosstab: ["Cross-tabulation", { first: "Rows", second: "Columns" }],
 	ttest: ["t-test", { first: "Column", by: "Two groups" }],
 	corr: ["Correlations", { first: COLUMNS }],
-	glm: ["Regression", { formula: "Formula, such as outcome ~ age + sex", family: "Outcome", event: EVENT, by: MODEL_BY }],
+	glm: ["Regression", { formula: "Formula, such as outcome ~ age + sex", family: "Outcome", event: EVENT, each: MODEL_BY }],
 	km: ["Survival curves", { first: "Time", second: "Event", event: EVENT, competing: COMPETING, by: BY, times: "Times, such as 30, 180 (optional)" }],
 	cox: [
 		"Cox regression",
-		{ first: "Time", second: "Event", event: EVENT, formula: "Terms, such as age + sex", baseline: "Baseline hazard", by: MODEL_BY },
+		{ first: "Time", second: "Event", event: EVENT, formula: "Terms, such as age + sex", baseline: "Baseline hazard", each: MODEL_BY },
 	],
 };
 const EXACT_KINDS = ["ttest", "cox"];
@@ -68,6 +68,7 @@ export function renderQuestionForm(study, path, onAsked) {
 		first: createInput("first", { list: "study-columns" }),
 		second: createInput("second", { list: "study-columns" }),
 		by: createInput("by", { list: "study-columns" }),
+		each: createInput("each", { list: "study-columns" }),
 		formula: createInput("formula"),
 		event: createInput("event"),
 		competing: createInput("competing"),
@@ -78,10 +79,11 @@ export function renderQuestionForm(study, path, onAsked) {
 	const offered = Object.keys(KINDS).filter((name) => !study.epsilon || !EXACT_KINDS.includes(name));
 	const kind = createSelect("kind", offered.map((name) => [name, KINDS[name][0]]), "describe", showFields);
 	const where = createInput("where");
-	const spend = createInput("spend", { type: "number", min: 0, max: 100, step: "any" });
+	const spend = createInput("spend", { type: "number", min: 0.1, max: 100, step: "any" });
 	const partial = createCheckbox();
 	const fields = h("div", { class: "stack" });
 	const preview = h("div");
+	const shownLabels = {};
 
 	/** Return the labels of the fields that apply to the chosen analysis. */
 	function getLabels() {
@@ -89,11 +91,16 @@ export function renderQuestionForm(study, path, onAsked) {
 		if (kind.value === "glm" && inputs.family.value !== "binomial") delete labels.event;
 		if (study.epsilon) delete labels.times;
 		if (study.epsilon) delete labels.competing;
-		if (study.epsilon && kind.value === "glm") delete labels.by;
+		if (study.epsilon && kind.value === "glm") delete labels.each;
 		return labels;
 	}
 
 	function showFields(event) {
+		// A value is carried to another analysis only under the same label. "Column" is no "Time".
+		for (const [name, label] of Object.entries(getLabels())) {
+			if (inputs[name].matches("input") && shownLabels[name] !== label) inputs[name].value = "";
+			shownLabels[name] = label;
+		}
 		fields.replaceChildren(...Object.entries(getLabels()).map(([name, label]) => renderField(label, inputs[name])));
 		event?.target.focus();
 	}
@@ -104,7 +111,7 @@ export function renderQuestionForm(study, path, onAsked) {
 		return {
 			kind: kind.value,
 			columns: [read("first"), read("second")].filter(Boolean),
-			by: [read("by")].filter(Boolean),
+			by: [read("by"), read("each")].filter(Boolean),
 			where: [where.value.trim()].filter(Boolean),
 			formula: read("formula"),
 			family: read("family"),
@@ -120,6 +127,7 @@ export function renderQuestionForm(study, path, onAsked) {
 
 	async function submit(isDryRun) {
 		preview.replaceChildren();
+		checkFields(spend);
 		const entry = await post(`${path}/questions`, { question: readQuestion(), dry_run: isDryRun });
 		if (isDryRun) preview.append(renderAnswer(entry));
 		else onAsked(entry.number);

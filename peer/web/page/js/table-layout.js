@@ -14,7 +14,7 @@ const LABELS = {
 
 let lastInputId = 0; // The current file and a new upload may each have a form.
 
-export const LAYOUT_OPTIONS = ["header", "pivot", "carry"];
+export const LAYOUT_OPTIONS = Object.keys(LABELS);
 
 /** Return the layout options that an error's suggested fix sets. */
 export const findSuggestedOptions = (error) => Object.keys(LABELS).filter((name) => setsOption(error.action, name));
@@ -30,4 +30,23 @@ export function renderLayoutForm(names, current, apply) {
 		inputs.map((input) => renderField(LABELS[input.name], input)),
 		actionButton("Read the file again", "The file was read.", submit, { type: "submit", class: "button plain" }, hideCommand),
 	);
+}
+
+/** Create an upload that asks for a sheet or layout if `send(file, options)` cannot read the file as it is. The question appears in `element`. */
+export function createUpload(send) {
+	const element = h("div", { class: "stack" });
+	async function upload(file, layout = {}, query = {}) {
+		try {
+			await send(file, { ...layout, ...query });
+			element.replaceChildren();
+		} catch (error) {
+			const names = [...new Set([...findSuggestedOptions(error), ...Object.keys(layout)])];
+			element.replaceChildren();
+			if (!names.length) throw error;
+			const form = renderLayoutForm(names, layout, (changed) => upload(file, changed));
+			element.append(h("p", { class: "trouble", role: "alert" }, error.message), form);
+			form.elements[0].focus();
+		}
+	}
+	return { element, upload };
 }

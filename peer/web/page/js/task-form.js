@@ -18,6 +18,7 @@ const MAX_NAME = 60; // This limit and the next are in bytes. A name leaves room
 const MAX_ABOUT = 512;
 
 let cached = null; // The form outlives re-rendering, so that a device coming online does not reset the owner's choices.
+let typed = {}; // The name and the purpose also outlive a change of the target, which makes a new form.
 
 /** Truncate text to a UTF-8 byte limit without splitting a character. */
 const truncate = (text, bytes) => new TextDecoder().decode(new TextEncoder().encode(text).slice(0, bytes), { stream: true });
@@ -37,8 +38,8 @@ export function renderTaskForm(profile, tableChoices, definitions, onCreated) {
 }
 
 function createForm(profile, definitions, onCreated) {
-	const about = h("input", { id: "about", maxlength: 200, placeholder: "Will the pump fail within a week?", autocomplete: "off" }),
-		name = h("input", { id: "task-name", maxlength: MAX_NAME, value: chooseName(profile.target), autocomplete: "off" }),
+	const about = h("input", { id: "about", maxlength: 200, value: typed.about, placeholder: "Will the pump fail within a week?", autocomplete: "off", oninput: () => (typed.about = about.value) }),
+		name = h("input", { id: "task-name", maxlength: MAX_NAME, value: typed.name || chooseName(profile.target), autocomplete: "off", oninput: () => (typed.name = name.value) }),
 		slot = h("div"),
 		columns = createColumnChoice(profile),
 		rareClasses = createRareClassChoice(profile.class_choices),
@@ -74,6 +75,7 @@ function createForm(profile, definitions, onCreated) {
 		await accept(id, { ...local.read(), source: state.file.source });
 		await refresh(); // Otherwise Home would first show the new task as a request.
 		cached = null;
+		typed = {};
 		onCreated();
 		location.hash = "#/";
 	}

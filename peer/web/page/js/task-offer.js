@@ -5,17 +5,18 @@ import { renderCustomOffer } from "./custom-models.js";
 import { accept, decline, get, post, preview } from "./api.js";
 import { ABSENT, needsMapping, renderMapping } from "./column-mapping.js";
 import { renderForecast } from "./budgets.js";
-import { renderFold, renderParagraphs } from "./controls.js";
+import { renderFold, renderLastingFold, renderParagraphs } from "./controls.js";
 import { findBestDataset, renderDatasetChoice } from "./dataset-choice.js";
 import { checkCluster, RARE_COLUMNS_RISK, renderClusterChoice } from "./submodels.js";
 import { renderWeightChoice, takesWeights } from "./boosted-trees.js";
 import { h } from "./dom.js";
 import { createExampleChoice } from "./media-dataset.js";
 import { getMedium } from "./media-files.js";
+import { getRequestRecipients } from "./recipients.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderTaskTitle, renderShortForm } from "./request-card.js";
 import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
 import { refresh, state } from "./state.js";
-import { formatAgo, formatList, formatDate, pluralize } from "./format.js";
+import { formatAgo, formatList, formatMoment, pluralize } from "./format.js";
 
 // Previews by task, or the whole prompt while it loads or columns are being mapped, so that re-rendering does not shift the page.
 const previewCache = new Map();
@@ -112,8 +113,10 @@ async function loadPreview(card, choices) {
 }
 
 /** Accept the task with the values that the owner has ticked. */
-async function allow(card, { proposal, useBest }, map) {
-	const fields = { ...acceptanceFields.get(card.original_id), source: getDataset(card).source, map };
+async function allow(card, { proposal, useBest, missing }, map) {
+	const fields = { ...acceptanceFields.get(card.original_id), source: getDataset(card).source, map, terms: getRequestRecipients(card).getTerms() };
+	const unanswered = missing.find((name) => !map[name]);
+	if (unanswered) throw new Error(`Choose your column under “${unanswered} is”.`);
 	checkCluster(card.cluster_names, fields);
 	if (proposal) {
 		const { classes, categories } = proposal.isWanted ? proposal : { classes: [], categories: {} };
@@ -153,7 +156,8 @@ function renderTaskChoices(card, result) {
 		takesWeights(card) && !result.error && unread.length > 0 && renderWeightChoice(`weight-${card.id}`, unread, fields),
 		card.optional_columns && renderCheckbox(`Also share rare columns. ${RARE_COLUMNS_RISK}`, fields.share_rare_columns, (isShared) => (fields.share_rare_columns = isShared)),
 	];
-	return [card.cluster_names && cluster, advanced.some(Boolean) && renderFold("More options", advanced)];
+	const recipients = renderLastingFold(`recipients ${card.original_id}`, "Limit the recipients", getRequestRecipients(card).element);
+	return [card.cluster_names && cluster, recipients, advanced.some(Boolean) && renderFold("More options", advanced)];
 }
 
 const EMPTY_PREVIEW = { source: "your table", columns: [], used: [], missing: [] };
@@ -165,7 +169,7 @@ function renderOfferBody(card, result) {
 	const canAccept = dataset && !result.isReading && !result.refusal && (!result.error || needsMapping(result));
 	const facts = [
 		`Asked ${formatAgo(card.created)}. The model is ${card.model_title}.`,
-		card.ends && `The task ends after ${formatDate(card.ends - 1)}.`,
+		card.ends && `The task ends after ${formatMoment(card.ends - 1)}.`,
 		card.min_version && `It requires Chinwag ${card.min_version} or newer.`,
 		...(card.structure ?? []),
 		`Not sent: ${describeUndisclosed(card, result)}`,

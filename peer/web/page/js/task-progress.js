@@ -4,9 +4,10 @@ import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
 import { renderFold, renderSection } from "./controls.js";
 import { h } from "./dom.js";
-import { capitalize, formatList, formatTitle } from "./format.js";
+import { capitalize, formatList } from "./format.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
-import { declineApproval, findMappingOf, isTraining, state } from "./state.js";
+import { nameDevice } from "./sharing-record.js";
+import { declineApproval, findMappingOf, findSharing, isTraining, state } from "./state.js";
 import { awaitsRevisedTotal } from "./task-summary.js";
 import { renderTaskAction } from "./wait-actions.js";
 
@@ -24,7 +25,7 @@ export function renderProgressBar(task) {
 	const { wait } = task;
 	if (task.state === "running" && isTraining(task)) {
 		const share = task.served.progress;
-		return [h("p", {}, `Training: ${Math.round(100 * share)} % done.`), h("progress", { max: 1, value: share, "aria-label": "Training progress" })];
+		return h("progress", { max: 1, value: share, "aria-label": "Training progress" });
 	}
 	if (hasConverged(task)) return h("p", { class: "soft" }, "Training has ended: the model has converged.");
 	if (wait?.cause !== "training" || wait.progress.total === null) return null;
@@ -39,17 +40,10 @@ export function describeWait(task) {
 	return `The model keeps answering. Its update with the new class waits for ${formatList(task.wait.devices)}.`;
 }
 
-/** Explain why a task waits, who has accepted it, and what resolves the wait. */
-export function renderBlock(task) {
-	if (awaitsNewClass(task)) return h("p", {}, describeWait(task));
-	const accepted = state.peers.filter((peer) => peer.tasks.includes(task.name)).map((peer) => peer.name);
-	return h(
-		"div",
-		{ class: "trouble" },
-		h("p", {}, task.wait.text),
-		h("p", {}, `Taking part: ${formatList(["this device", ...accepted])}.`),
-		renderRemedy(task),
-	);
+/** Say who has accepted a task that is blocked. */
+export function renderParticipants(task) {
+	const others = findSharing(task.id)?.devices.map(({ id, name }) => nameDevice(id, name)) ?? [];
+	return !awaitsNewClass(task) && h("p", {}, `Taking part: ${formatList(["this device", ...others])}.`);
 }
 
 /** Explain a wait that leaves the task running, with its button if the owner can end it here. */
@@ -58,11 +52,11 @@ export function renderWait(task) {
 	return needsAttention({ wait: task.wait }) ? h("div", { class: "trouble" }, parts) : parts;
 }
 
-/** Explain the waits that accompany the main one. The page is not told when a changed file is about to be read. */
-export const renderOtherWaits = (task) =>
+/** Explain the waits that accompany the main one, without the texts in `omitted`. The page is not told when a changed file is about to be read. */
+export const renderOtherWaits = (task, omitted = new Set()) =>
 	(task.other_waits ?? [])
 		.filter(({ wait }) => wait.cause !== "file-changed")
-		.map(({ wait }) => h("div", { class: wait.cause !== "not-joined" && "trouble" }, h("p", {}, wait.text), wait.action && renderTaskAction(task, wait.action)));
+		.map(({ wait }) => h("div", { class: wait.cause !== "not-joined" && "trouble" }, !omitted.has(wait.text) && h("p", {}, wait.text), wait.action && renderTaskAction(task, wait.action)));
 
 /** Offer the approval with which the others continue a secure task by gossip, without this device. */
 export function renderStayingOut(task) {
@@ -72,6 +66,7 @@ export function renderStayingOut(task) {
 }
 
 export function renderRemedy(task) {
+	if (awaitsNewClass(task)) return null;
 	const { action, cause, deadline, until } = task.wait;
 	if (task.approval && cause !== "replaced") return h("p", {}, h("a", { href: "#/sharing" }, "See what you are asked to approve"));
 	if (!action) return until && !deadline && h("p", {}, `This lasts until ${until}.`);
@@ -144,7 +139,7 @@ const renderConfirmation = (task, label, text, route) =>
 	h(
 		"details",
 		{ name: task.id },
-		h("summary", {}, label, h("span", { class: "hidden" }, ` ${formatTitle(task.name)}`)),
+		h("summary", {}, label, h("span", { class: "hidden" }, ` ${task.name}`)),
 		h("p", {}, text),
 		h(
 			"div",

@@ -4,7 +4,7 @@ import { actionButton } from "./action-button.js";
 import { accept, post } from "./api.js";
 import { createNumberFields, createSelect, readEndOfDay, renderField, renderFold, renderParagraphs, splitLines, UPDATE_POLICIES, UPDATE_POLICY_LABEL } from "./controls.js";
 import { h } from "./dom.js";
-import { capitalize, formatTitle } from "./format.js";
+import { capitalize } from "./format.js";
 import { getFamilies, isNetwork } from "./model-api.js";
 import { nameOwnColumns, renderShortForm } from "./request-card.js";
 import { findDatasetOf, findMappingOf, refresh, state } from "./state.js";
@@ -30,20 +30,20 @@ export function revisionView(card) {
 	);
 	const introduction = h("p", {}, "The revision replaces the task on all devices. To add columns, close the task and create a new one.");
 	// The empty update keeps the input when the state is reloaded.
-	return { page: h("div", { class: "narrow question" }, h("h1", {}, `Revise ${formatTitle(card.name)}`), introduction, form), update() {} };
+	return { page: h("div", { class: "narrow question" }, h("h1", {}, `Revise ${card.name}`), introduction, form), update() {} };
 }
 
 /** Show the revision with which a secure task goes on by gossip. */
-export const gossipView = (card) => createReviewView(card, `Continue ${formatTitle(card.name)} by gossip`, { privacy: "open" });
+export const gossipView = (card) => createReviewView(card, `Continue ${card.name} by gossip`, { privacy: "open" });
 
 /** Show the revision that withdraws a proposal to go on by gossip. */
-export const secureView = (card) => createReviewView(card, `Return ${formatTitle(card.name)} to secure aggregation`, { privacy: "sums" });
+export const secureView = (card) => createReviewView(card, `Return ${card.name} to secure aggregation`, { privacy: "sums" });
 
 /** Show the revision that the status of a linear task advises, or the general form if there is no such advice. */
 export function networkView(card) {
 	const advice = state.status.tasks.find(({ id }) => id === card.id)?.network_advice;
 	if (!advice) return revisionView(card);
-	return createReviewView(card, `Share a neural network for ${formatTitle(card.name)}`, { model: advice.model, privacy: advice.privacy, auto_tune: true });
+	return createReviewView(card, `Share a neural network for ${card.name}`, { model: advice.model, privacy: advice.privacy, auto_tune: true });
 }
 
 function createReviewView(card, title, changes) {

@@ -75,7 +75,7 @@ export function describeServedModel(task) {
 	const assessment = getAssessment(task);
 	if (awaitsServedScores(task)) return "";
 	if (!servesSharedModel(task) && !reports.get(task.id)?.report) return "This is the score of the shared model.";
-	const advice = assessment?.better && !task.auto_gain && !getHeadline(task).advice ? ` The ${assessment.better} model does better here. Choose it under “How it learned”.` : "";
+	const advice = assessment?.better && !task.auto_gain && !getHeadline(task).advice ? ` The ${assessment.better} model does better here. Choose it under Learning.` : "";
 	return `This device answers with the ${assessment?.served ?? "shared"} model.${advice}`;
 }
 

@@ -6,7 +6,9 @@ import { renderScoreBar } from "./charts.js";
 import { renderFold } from "./controls.js";
 import { renderDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
-import { formatBytes, formatList, formatNumber, formatTitle, pluralize } from "./format.js";
+import { describeSharing, renderLive } from "./sharing-record.js";
+import { renderTaskRow } from "./task-row.js";
+import { formatBytes, formatList, formatNumber, pluralize } from "./format.js";
 import { renderAction, setsOption } from "./waits.js";
 import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { getVerticalTasks, state } from "./state.js";
@@ -23,7 +25,7 @@ export function renderVerticalTasks() {
 		partners = tasks.filter((task) => task.is_lead).flatMap((task) => task.parties),
 		isUsed = ({ name, columns }) => partners.some((party) => party.name === name && `${party.columns}` === `${columns}`),
 		offers = (state.status.vertical?.offers ?? []).filter((offer) => !isUsed(offer)),
-		key = JSON.stringify([tasks, offers, state.file.source, tasks.map(fitsDataFile)]);
+		key = JSON.stringify([tasks, offers, state.file.source, tasks.map(fitsDataFile), tasks.map(({ id }) => describeSharing(id))]);
 	if (rendered !== key) section.replaceChildren(...tasks.map(renderTask), ...offers.map(renderOffer));
 	rendered = key;
 	section.style.display = section.children.length ? "" : "none";
@@ -50,19 +52,23 @@ export function describeParties(task) {
 
 function renderTask(task) {
 	const lead = task.parties[0].name;
-	return h(
-		"article",
-		{},
-		h("h2", {}, formatTitle(task.name)),
+	const isUnexplained = task.state === "waiting" && !task.why;
+	const details = [
 		h("p", {}, describeParties(task)),
-		task.stage && h("p", {}, h("label", {}, h("progress", { value: task.progress }), ` Training: ${task.stage}.`)),
-		task.state === "waiting" && !task.why && h("p", {}, `${lead} trains the model once all devices have accepted.`),
+		task.stage && h("progress", { value: task.progress, "aria-label": "Training progress" }),
 		renderResults(task.report),
-		task.why && h("p", { class: task.next ? "trouble" : "soft" }, task.wait.text),
 		task.wait?.action && renderRemedy(task),
 		h("p", { class: "links" }, h("a", { href: "#/sharing" }, "What is shared")),
 		["ready", "failed"].includes(task.state) && renderActions(task),
-	);
+	];
+	return renderTaskRow(task, {
+		outcome: task.report.batches ? "The joint model is ready." : "No model yet.",
+		links: task.report.batches && h("a", { href: `#/learning/${encodeURIComponent(task.name)}` }, "See the results"),
+		score: task.stage && `Training: ${task.stage}.`,
+		wait: isUnexplained ? `${lead} trains the model once all devices have accepted.` : task.why && task.wait.text,
+		isUrgent: Boolean(task.why && task.next),
+		details,
+	});
 }
 
 function renderRemedy(task) {
@@ -127,7 +133,7 @@ function renderTerms(task, source) {
 }
 
 const renderControl = (task, label, ...parts) =>
-	h("details", { name: task.id }, h("summary", {}, label, h("span", { class: "hidden" }, ` ${formatTitle(task.name)}`)), parts);
+	h("details", { name: task.id }, h("summary", {}, label, h("span", { class: "hidden" }, ` ${task.name}`)), parts);
 
 /** Render a vertical task as an entry of the list of what this device allows. */
 export function renderVerticalGrant(task) {
@@ -137,7 +143,7 @@ export function renderVerticalGrant(task) {
 		!task.is_lead && renderControl(task, "Set limits", renderTerms(task)),
 		renderControl(task, "Stop", h("p", {}, task.form.stop), h("div", { class: "acts" }, stop)),
 	];
-	return h("li", {}, h("div", {}, h("h3", {}, formatTitle(task.name)), h("p", {}, describeParties(task)), terms), h("div", {}, controls));
+	return h("li", {}, h("div", {}, h("h3", {}, task.name), h("p", {}, describeParties(task)), renderLive("p", { class: "now-shared" }, () => describeSharing(task.id)), terms), h("div", {}, controls));
 }
 
 export function renderResults(report) {

@@ -1,72 +1,88 @@
 // The Try it view: an input form with live predictions from the served and local models, and downloads.
 
-import { getForm, predict } from "../api.js";
+import { get, getForm, predict } from "../api.js";
 import { renderHistogram, renderTable } from "../charts.js";
 import { h, announce } from "../dom.js";
 import { renderAction } from "../waits.js";
 import { renderDisc } from "../disc.js";
-import { renderForecastLinks } from "../forecast-view.js";
+import { renderForecastAnswer } from "../forecast-view.js";
 import { renderDownloads, renderJointPrediction } from "../downloads.js";
 import { createMediaView } from "../media.js";
 import { getMedium } from "../media-files.js";
-import { getActiveTasks, getCard, getVerticalTasks, pollWhileWaiting } from "../state.js";
-import { formatAmount, formatList, formatTitle } from "../format.js";
+import { getActiveTasks, getCard, getVerticalTasks, isShared, pollWhileWaiting, state } from "../state.js";
+import { countDigits, formatAmount, formatList } from "../format.js";
 
 const MAX_VISIBLE_FIELDS = 12; // Further fields are collapsed.
+const MAX_DISC_CHARACTERS = 7; // Longer numbers do not fit half of the disc.
 const OTHER_CATEGORY = "something else"; // A value outside the task's categories.
-const savedValues = new Map(); // Form values by task id, preserved when a model update re-renders the page.
+const savedValues = new Map(); // Form values by task and columns, preserved when a model update re-renders the page.
 
-/** Return true if a task has a model here. One of pictures, sounds or text answers from the device's first examples on. */
-const canBeAsked = (task) => !task.custom && !("forecast" in task) && (task.served?.n_devices != null || Boolean(getMedium(getCard(task).columns)));
+/** Return true if a task has a model here, whatever the owner has decided since. One of pictures, sounds or text answers from the first examples on. */
+function canBeAsked(task) {
+	if (task.custom || !getCard(task)) return false;
+	const isAccepted = getActiveTasks().includes(task);
+	if ("forecast" in task) return isAccepted || Boolean(task.forecast);
+	return task.served?.n_devices != null || (isAccepted && Boolean(getMedium(getCard(task).columns)));
+}
+
+function renderTabs(tasks, current) {
+	const renderTab = (task) => {
+		const hasNamesake = tasks.some((other) => other !== task && other.name === task.name);
+		const label = hasNamesake ? `${task.name} (${task.id.slice(0, 8)})` : task.name;
+		return h("a", { href: `#/try/${encodeURIComponent(hasNamesake ? task.id : task.name)}`, "aria-current": task === current && "page" }, label);
+	};
+	return tasks.some((task) => task !== current) && h("nav", { class: "tabs", "aria-label": "What to ask" }, tasks.map(renderTab));
+}
 
 export default function predictView(taskName) {
-	const vertical = getVerticalTasks().filter((task) => task.is_lead && task.report.batches),
-		learned = [...getActiveTasks().filter(canBeAsked), ...vertical],
-		task = learned.find((t) => t.name === taskName || t.id === taskName) ?? learned[0],
-		container = h("div");
-	const forecasts = getActiveTasks().filter((each) => "forecast" in each);
-	if (!task && forecasts.length) return { page: renderForecastLinks(forecasts) };
+	const vertical = getVerticalTasks().filter((task) => task.is_lead && task.report.batches);
+	const rank = (task) => 2 * !getActiveTasks().includes(task) + ("forecast" in task);
+	const learned = [...state.status.tasks.filter(canBeAsked).sort((a, b) => rank(a) - rank(b)), ...vertical];
+	const task = taskName ? learned.find((t) => t.name === taskName || t.id === taskName) : learned[0];
+	const tabs = renderTabs(learned, task);
+	const container = h("div");
 	if (!task) {
-		container.append(
-			h("h1", {}, "There is nothing to ask yet."),
-			h("p", {}, "As soon as this device has learned something, you can try its predictions here."),
-		);
-		return { page: container };
+		const heading = taskName ? `This device has no model of ${taskName} yet.` : "There is nothing to ask yet.";
+		return { page: h("div", {}, tabs, h("h1", {}, heading), h("p", {}, "As soon as this device has learned something, you can try its predictions here.")) };
 	}
-	const tabs = h(
-		"nav",
-		{ class: "tabs", "aria-label": "What to ask" },
-		learned.map((t) => h("a", { href: `#/try/${encodeURIComponent(t.name)}`, "aria-current": t === task && "page" }, formatTitle(t.name))),
-	);
+	if ("forecast" in task) return { page: h("div", {}, tabs, renderForecastAnswer(task)) };
 	if (!vertical.includes(task) && getMedium(getCard(task).columns)) {
 		const { element, update } = createMediaView(task);
-		return { page: h("div", {}, learned.length > 1 && tabs, element), update, stop: pollWhileWaiting() };
+		return { page: h("div", {}, tabs, element), update, stop: pollWhileWaiting() };
+	}
+	let shownFields = null;
+	/** Show the form, unless the model still has the same inputs. A revision can change them while the user types. */
+	async function loadForm() {
+		const schema = await getForm(task.id);
+		if (listFields(schema) === shownFields) return;
+		shownFields = listFields(schema);
+		container.replaceChildren(renderForm(schema, loadForm), ...renderDownloads(task));
 	}
 	if (vertical.includes(task)) container.append(renderVerticalTask(task));
-	else
-		getForm(task.id)
-			.then((schema) => container.append(renderForm(schema), ...renderDownloads(task)))
-			.catch((error) => container.append(h("h1", {}, error.message), error.action ? renderAction(error.action) : ""));
-	return { page: h("div", {}, learned.length > 1 && tabs, container) };
+	else loadForm().catch((error) => container.append(h("h1", {}, error.message), error.action ? renderAction(error.action) : ""));
+	return { page: h("div", {}, tabs, container) };
 }
+
+const listFields = (schema) => JSON.stringify(schema.columns.map(({ name, kind }) => [name, kind]));
 
 function renderVerticalTask(task) {
 	const [lead, ...partners] = task.parties;
 	return h(
 		"div",
 		{ class: "vertical" },
-		h("h1", {}, h("span", { class: "asked" }, formatTitle(task.name)), `Predict together with ${formatList(partners.map(({ name }) => name))}.`),
+		h("h1", {}, h("span", { class: "asked" }, task.name), `Predict together with ${formatList(partners.map(({ name }) => name))}.`),
 		h("p", {}, `Your file needs these columns: ${formatList([task.join_on, ...lead.columns])}.`),
 		renderJointPrediction(task),
 	);
 }
 
-function renderForm(schema) {
+function renderForm(schema, reloadForm) {
 	const answer = h("div", { class: "answer" }),
 		hasRows = schema.columns.some((column) => column.usual != null),
 		usual = () => Object.fromEntries(schema.columns.map((column) => [column.name, getInitialValue(column, hasRows)]));
-	if (!savedValues.has(schema.id)) savedValues.set(schema.id, usual());
-	const values = savedValues.get(schema.id);
+	const key = `${schema.id} ${listFields(schema)}`;
+	if (!savedValues.has(key)) savedValues.set(key, usual());
+	const values = savedValues.get(key);
 	let isPending = false,
 		isStale = false,
 		lastText = "";
@@ -77,15 +93,23 @@ function renderForm(schema) {
 		if (lastText && output !== lastText) announce(output);
 		lastText = output;
 	};
+	const showPrediction = async () => {
+		// The page's own status is not reloaded while the user types, and another device may have joined meanwhile.
+		const [output, { tasks }] = await Promise.all([predict(schema.id, values), get("/status")]);
+		const task = tasks.find(({ id }) => id === schema.id) ?? tasks.find(({ name }) => name === schema.name);
+		show(...renderOutput({ ...schema, isShared: Boolean(task) && isShared(task) }, output));
+	};
+	const showError = async (error) => {
+		await reloadForm().catch(() => null); // The error below says enough.
+		show(h("h1", {}, renderTitle(schema)), h("p", { class: "trouble" }, error.message));
+	};
 	const requestPrediction = async () => {
 		isStale = true;
 		if (isPending) return; // Keep one request in flight, then send the latest values.
 		isPending = true;
 		while (isStale) {
 			isStale = false;
-			await predict(schema.id, values)
-				.then((output) => show(...renderOutput(schema, output)))
-				.catch((error) => show(h("h1", {}, renderTitle(schema)), h("p", { class: "trouble" }, error.message)));
+			await showPrediction().catch(showError);
 		}
 		isPending = false;
 	};
@@ -129,10 +153,13 @@ function renderForm(schema) {
 }
 
 /** Return a field's initial value: the typical local value, or the current date and time. */
-function getInitialValue({ kind, usual, low, high, texts }, hasRows) {
+function getInitialValue({ kind, usual, low, high, texts, is_whole: isWhole }, hasRows) {
 	if (kind === "number" && usual == null && hasRows) return null; // This device lacks the column, and zero would be a measurement.
 	const now = new Date(Date.now() - 60000 * new Date().getTimezoneOffset()).toISOString();
-	if (kind === "number") return usual ?? ((low ?? 0) + (high ?? low ?? 0)) / 2;
+	if (kind === "number") {
+		const value = usual ?? ((low ?? 0) + (high ?? low ?? 0)) / 2;
+		return isWhole ? Math.round(value) : Number(value.toPrecision(countDigits(value, (high - low) / 10)));
+	}
 	return { text: usual ?? texts[0] ?? OTHER_CATEGORY, date: now.slice(0, 10), time: now.slice(11, 16), moment: now.slice(0, 16) }[kind];
 }
 
@@ -140,7 +167,7 @@ function getInitialValue({ kind, usual, low, high, texts }, hasRows) {
 function createField(column, values, requestPrediction) {
 	const { name, kind } = column,
 		id = `f-${name}`,
-		label = h("label", { for: id }, formatTitle(name));
+		label = h("label", { for: id }, name);
 	if (kind === "number") return createSlider(column, values, requestPrediction, id, label);
 	const input =
 		kind === "text"
@@ -165,10 +192,10 @@ function createSlider(column, values, requestPrediction, id, label) {
 	const { name, unit, is_whole: isWhole, histogram: counts } = column,
 		low = column.low ?? 0,
 		high = column.high ?? low,
-		digits = isWhole ? 0 : Math.min(Math.max(2 - Math.floor(Math.log10(high - low || 1)), 0), 9);
+		digits = isWhole ? 0 : Math.max(2 - Math.floor(Math.log10(high - low || 1)), 0);
 	const number = h("input", { type: "number", id, step: "any", placeholder: "missing" }),
-		step = 10 ** -digits,
-		range = high > low && h("input", { type: "range", min: low, max: high, step, "aria-label": `${formatTitle(name)} slider` }),
+		step = `1e-${digits}`,
+		range = high > low && h("input", { type: "range", min: low, max: high, step, "aria-label": `${name} slider` }),
 		distribution = h("div");
 	const draw = () => {
 		const at = (values[name] - low) / (high - low);
@@ -176,7 +203,7 @@ function createSlider(column, values, requestPrediction, id, label) {
 			distribution.replaceChildren(renderHistogram(counts, values[name] == null ? null : Math.min(Math.max(at, 0), 1)));
 	};
 	const sync = () => {
-		number.value = values[name] == null ? "" : +Number(values[name]).toFixed(digits);
+		number.value = values[name] ?? "";
 		if (range) range.value = values[name];
 		draw();
 	};
@@ -199,7 +226,7 @@ function createSlider(column, values, requestPrediction, id, label) {
 	return { sync, row };
 }
 
-const renderTitle = (schema) => h("span", { class: "asked" }, schema.about || formatTitle(schema.name));
+const renderTitle = (schema) => h("span", { class: "asked" }, schema.about || schema.name);
 const toConfidence = (chance) => Math.min(Math.max(Math.round(100 * (chance ?? 0)), 1), 99); // Never show 0 or 100.
 
 function renderProbability(label, chance) {
@@ -219,18 +246,20 @@ function renderOutput(schema, output) {
 function renderTargets(schema, { targets }) {
 	const cell = (prediction) => {
 		if (prediction?.answer == null) return "–";
-		const { answer, chances } = prediction;
-		return chances ? [answer, h("small", { class: "interval" }, `${toConfidence(chances[answer])} % likely`)] : formatAmount(answer);
+		const { answer, chances, margin } = prediction;
+		return chances ? [answer, h("small", { class: "interval" }, `${toConfidence(chances[answer])} % likely`)] : formatAmount(answer, margin);
 	};
 	const rows = targets.map(({ name, now, alone }) => [name, h("b", { class: "now" }, cell(now)), cell(alone)]);
 	return [h("h1", {}, renderTitle(schema)), h("div", { class: "verdict" }, renderTable("Predictions", ["Target", "Prediction", "Alone"], rows))];
 }
 
-/** Render the predictions of the federated model and the local baseline. */
-function renderPredictions(schema, { now, alone, variant }) {
+/** Render the served model's prediction, and that of the local baseline if other devices have contributed. */
+function renderPredictions(schema, { now, alone: baseline, variant }) {
+	const alone = schema.isShared ? baseline : null;
+	const source = !schema.isShared || variant === "local" ? "This device alone" : "Together";
 	const heading = renderTitle(schema),
-		output = (value) => (value == null ? "–" : formatAmount(value)),
-		ends = h("p", { class: "ends" }, h("span", {}, "alone"), h("span", {}, variant === "shared" ? "together" : variant));
+		output = (value) => (value == null ? "–" : formatAmount(value, now.margin)),
+		ends = h("p", { class: "ends" }, h("span", {}, "alone"), h("span", {}, source.toLowerCase()));
 	if (now.made)
 		return [
 			h("h1", {}, heading),
@@ -241,14 +270,14 @@ function renderPredictions(schema, { now, alone, variant }) {
 			),
 		];
 	if (now.chances) {
-		const of = schema.classes.length === 2 ? schema.classes[1] : now.answer;
+		const of = now.answer;
 		return [
-			h("h1", {}, heading, `${formatTitle(now.answer)}.`),
+			h("h1", {}, heading, now.answer),
 			h(
 				"div",
 				{ class: "verdict" },
 				h("p", { class: "soft" }, `The probability of “${of}”:`),
-				renderProbability(variant === "shared" ? "Together" : `The ${variant} model`, now.chances[of]),
+				renderProbability(source, now.chances[of]),
 				alone && renderProbability("Alone", alone.chances[of]),
 			),
 			alone && h("p", {}, `Alone, this device would say ${alone.answer === now.answer ? "the same" : `“${alone.answer}”`}.`),
@@ -258,8 +287,8 @@ function renderPredictions(schema, { now, alone, variant }) {
 		disc = renderDisc(`large ${numbers.some((text) => text.length > 4) ? "longer" : "long"}`, ...numbers),
 		off = (margin) => formatAmount(+margin.toPrecision(2));
 	return [
-		h("h1", {}, heading, `${output(now.answer)}.`),
-		h("div", { class: "verdict" }, disc, ends),
+		h("h1", {}, heading, output(now.answer)),
+		alone && h("div", { class: "verdict" }, numbers.every((text) => text.length <= MAX_DISC_CHARACTERS) ? [disc, ends] : `Alone, this device would say ${numbers[0]}.`),
 		now.margin != null &&
 			h(
 				"p",

@@ -5,9 +5,10 @@ import { get, post } from "../api.js";
 import { renderBudgets } from "../budgets.js";
 import { createCheckbox, renderCheckbox, renderSection } from "../controls.js";
 import { h } from "../dom.js";
-import { pluralize } from "../format.js";
+import { formatList, pluralize } from "../format.js";
 import { renderNewStudyForm } from "../new-study-form.js";
-import { renderRequestCard, renderRequestTitle } from "../request-card.js";
+import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "../request-card.js";
+import { describeSharing, renderLive } from "../sharing-record.js";
 import { renderRemainingConsent, renderStandingOffer } from "../standing-consent.js";
 import { findMappingOf, getApprovals, needsOwner, state } from "../state.js";
 import { renderAction } from "../waits.js";
@@ -74,10 +75,26 @@ const summarize = (study) =>
 		`Analyst: ${study.analyst}`,
 		STATES[study.state],
 		`${study.asked} of ${pluralize(study.questions, "question")}`,
-		study.epsilon
-			? `ε ${study.epsilon_spent.toFixed(2)} of ${study.epsilon} spent, ${Math.round(100 * study.budget_left)} % of the budget left`
-			: "exact answers",
+		study.epsilon ? `${Math.round(100 * study.budget_left)} % of the privacy budget left` : "exact answers",
 	].join(" · ");
+
+const describeSpending = ({ epsilon, epsilon_spent: spent }) =>
+	`The answers so far amount to ε ${spent.toFixed(2)} of ${epsilon}. Epsilon grows more slowly than the budget is spent, so the first questions use most of it.`;
+
+/** Tell the analyst what to do about the sites that have declined or left. */
+function renderDepartures(study) {
+	const names = study.devices.filter(({ decision }) => decision === "left").map(({ name }) => name);
+	if (!study.is_analyst || study.state === "closed" || !names.length) return null;
+	const next = study.state === "enrolling" ? "“Start the study” once enough sites have accepted" : "“Include new rows and devices” to go on with the others";
+	return h("p", {}, `Declined or left: ${formatList(names)}. Ask the owners to take part after all, add a device, or choose ${next}.`);
+}
+
+/** Render the first question that waits for the owner's review. */
+function renderReview(study, path) {
+	const form = nameOwnColumns(study.held_forms[0], findColumnMapping(study));
+	const answer = (approve) => () => post(`${path}/questions/${study.held[0]}/review`, { approve });
+	return renderRequestCard(renderRequestTitle(form), renderShortForm(form, getStudyDataset(study)?.name), renderAnswerButtons(answer(true), answer(false)));
+}
 
 const renderStudyRow = (study) =>
 	h(
@@ -85,43 +102,49 @@ const renderStudyRow = (study) =>
 		{},
 		h("a", { href: `#/studies/${study.id}` }, study.name),
 		h("p", { class: "soft" }, summarize(study)),
-		needsOwner(study) && h("p", { class: "trouble" }, "Waiting for your answer"),
+		needsOwner(study) ? h("p", { class: "trouble" }, "Waiting for your answer") : renderLive("p", { class: "now-shared" }, () => describeSharing(study.id)),
 	);
 
 /** Create the page of one study. `update` requests another call of its `load`. */
 function createStudyPage(path, update) {
-	const [head, consent, offer, form, planForm, planProgress, devices, terms] = Array.from({ length: 8 }, createSlot);
+	const [head, review, consent, offer, form, planForm, planProgress, devices, terms] = Array.from({ length: 9 }, createSlot);
 	const log = createQuestionLog(path);
+	const spending = h("p", { class: "soft" });
 	const load = async () => {
 		const [study, { questions }, run] = await Promise.all([get(path), get(`${path}/questions`), get(`${path}/plan/run`)]);
-		const isInvited = study.state !== "closed" && !study.source && !study.is_analyst;
-		const approval = getApprovals().find(({ id }) => id === study.id);
+		const isInvited = needsOwner(study) && study.decision === "offered" && !study.is_analyst;
+		const isUnderReview = study.held.length > 0; // No other request is shown meanwhile, because all have the same buttons.
+		const approval = !isUnderReview && getApprovals().find(({ id }) => id === study.id);
 		const mayAsk = study.is_analyst && study.state === "running";
 		const hasAnswers = questions.some((question) => question.state === "answered");
 		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length, state.standing.map((grant) => grant.state), findColumnMapping(study)];
-		head.show([summarize(study), study.why, hasAnswers, approval, state.optionalApprovals, isApprovalOpen(study.id), renderAcceptanceNotes(study).length], () => [
+		head.show([summarize(study), study.why, study.devices, isUnderReview, hasAnswers, approval, state.optionalApprovals, isApprovalOpen(study.id), renderAcceptanceNotes(study).length], () => [
 			h("h1", {}, study.name),
 			study.about && h("p", {}, study.about),
 			h("p", { class: "soft" }, summarize(study)),
+			!isInvited && (!study.is_analyst || study.source) && renderLive("p", { class: "now-shared" }, () => describeSharing(study.id)),
+			renderDepartures(study),
 			study.why && h("p", { role: "status" }, study.wait?.text ?? study.why),
 			// The controls for an action on this device are below.
 			study.wait?.action?.place && renderAction(study.wait.action),
-			study.wait?.cause === "few-new-rows" && renderOptionalApproval(study.id, "Approve the waiting rows"),
-			...renderAcceptanceNotes(study),
-			hasAnswers && renderReportLinks(`${path}/report`, "report"),
+			study.wait?.cause === "few-new-rows" && !isUnderReview && renderOptionalApproval(study.id, "Approve the waiting rows"),
+			...(isUnderReview ? [] : renderAcceptanceNotes(study)),
+			hasAnswers && !isUnderReview && renderReportLinks(`${path}/report`, "report"),
 			approval && renderApproval(approval),
 		]);
 		const dataset = getStudyDataset(study)?.name;
 		consent.show(consentKey, () => isInvited && renderRequestCard(renderRequestTitle(study.form), renderTerms(study, dataset, findColumnMapping(study)), renderPlan(study, path), renderAcceptForm(study, path)));
-		offer.show(Boolean(renderStandingOffer()), renderStandingOffer);
+		review.show([study.held, findColumnMapping(study)], () => isUnderReview && renderReview(study, path));
+		offer.show([Boolean(renderStandingOffer()), isUnderReview], () => !isUnderReview && renderStandingOffer());
 		form.show([mayAsk, study.columns], () => mayAsk && renderSection("Ask a question", renderQuestionForm(study, path, log.reveal)));
+		spending.textContent = study.epsilon ? describeSpending(study) : "";
 		planForm.show(mayAsk, () => mayAsk && renderSection("Analysis plan", renderPlanForm(study, path, update), planProgress));
 		planProgress.show(run, () => renderPlanProgress(run, path));
 		devices.show([study.devices, study.state], () => !isInvited && renderDevices(study, path));
-		terms.show(consentKey, () => !isInvited && renderSection("Terms", renderTerms(study, dataset, findColumnMapping(study)), renderPlan(study, path), renderChanges(study, path)));
+		terms.show(consentKey, () => !isInvited && renderSection("Terms", spending, renderTerms(study, dataset, findColumnMapping(study)), renderPlan(study, path), renderChanges(study, path)));
 		log.update(questions, study);
 	};
-	return { page: h("div", { class: "studies" }, head, consent, offer, form, planForm, log.section, devices, terms), load };
+	return { page: h("div", { class: "studies" }, head, review, consent, offer, form, planForm, log.section, devices, terms), load };
 }
 
 function renderDevices(study, path) {
@@ -142,7 +165,7 @@ function renderDevices(study, path) {
 }
 
 function renderChanges(study, path) {
-	if (study.state === "closed") return null;
+	if (study.state === "closed" || state.status.is_revoked) return null;
 	const renderExit = (label, text, verb, ...notes) =>
 		h(
 			"details",
@@ -159,7 +182,7 @@ function renderChanges(study, path) {
 	};
 	const isOpen = document.getElementById("study-changes")?.open;
 	return [
-		h("details", { id: "study-changes", open: isOpen, ontoggle }, h("summary", {}, study.source ? "Change the file or the options" : "Contribute rows"), form),
+		h("details", { id: "study-changes", open: isOpen, ontoggle }, h("summary", {}, study.source ? "Change the file or the options" : study.decision === "left" ? "Take part after all" : "Contribute rows"), form),
 		study.source && renderExit("Leave the study", "This device answers no further questions. Earlier answers cannot be recalled.", "leave", renderRemainingConsent(study.analyst)),
 		study.is_analyst && renderExit("Close the study", "No further questions can be asked. Every device keeps the log.", "close"),
 	];
