@@ -280,7 +280,7 @@ def test_device_that_was_carried_while_on_battery_replaces_its_snapshot(updates)
     world, task, a, b, c, d = start(4, updates)
     d.feed(ev.SetGrant(task, Grant(not_on_battery=True)))
     append(world, a, b, c)
-    assert "d (offline)" in a.get_status(task)["coverage"]["summary"]
+    assert "d (away)" in a.get_status(task)["coverage"]["summary"]
     assert d.get_status(task)["wait"]["cause"] == "paused"
     d.feed(ev.ConditionsChanged(DeviceConditions(on_battery=False)))
     append(world, b, c, d)
