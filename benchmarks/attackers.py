@@ -25,6 +25,7 @@ from pathlib import Path
 
 from peer.home.config import Home, load_identity
 from peer.links.tls import create_join_context
+from protocol.backward_compat import LATER_CARDS
 from protocol.conformance.transports import make_tls_context
 from protocol.frames import encode_frame, message_frame
 from protocol.membership.identity import Identity, issue_leaf, key_from_seed
@@ -49,7 +50,13 @@ LAN.
 """
 
 HELLO = message_frame(
-    Hello(versions=(1,), agent="a", capabilities=(), revocations=bytes(32), tasks=bytes(32))
+    Hello(
+        versions=(1,),
+        agent="a",
+        capabilities=(LATER_CARDS,),
+        revocations=bytes(32),
+        tasks=bytes(32),
+    )
 )
 
 

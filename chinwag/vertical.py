@@ -219,9 +219,7 @@ class VerticalTask:
         pandas = import_module("pandas")
         if data is None:  # The daemon would request the scores of the whole training table.
             raise VerticalTaskError("Pass the rows to predict as a data frame or a path.")
-        # An older daemon rejects fields that it does not know.
-        extra = {"probabilities": True} if probabilities else {}
-        response = self._post("predict", data, timezone=timezone, **extra)
+        response = self._post("predict", data, timezone=timezone, probabilities=probabilities)
         with _translate_errors():
             result = read_predictions(response, require_all=require_all)
         if hasattr(data, "columns") and len(data) != len(result.rows):

@@ -334,7 +334,7 @@ class Connection:
                     return HelloReceived(message), message_frame(self._hello)
                 return HelloReceived(message), b""
             case Close(code):
-                return Closed(code, False, f"the other side closed: {close_name(code)}"), b""
+                return Closed(code, False, describe_close(code)), b""
             case Ping():
                 return None, message_frame(Pong())
             case Pong():
@@ -397,3 +397,8 @@ def _close_code_for(error: Exception) -> CloseCode:
         case OverBudget():
             return CloseCode.LIMIT
     return CloseCode.PROTOCOL
+
+
+def describe_close(code: int) -> str:
+    """Return the reason that is recorded for a connection which the other side has closed."""
+    return f"the other side closed: {close_name(code)}"

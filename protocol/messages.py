@@ -406,10 +406,8 @@ class Entry(Message):
     """A message with which a peer joins a secure aggregation session, or lets the others continue
     without it (SPEC 5.9).
 
-    `key` is an X25519 public key for this session only. `last` holds the digests of the member set
-    and of the previous session to which the sender contributed its rows, if any. `at_once` waives
-    the release rule.
-    `is_again` means that the rows' only use was in that previous session, which was aborted.
+    `key` is an X25519 public key for this session only. `last`, `at_once` and `is_again` belong to
+    tasks without an update policy, and are ignored.
     `group` is the peer id prefix that the participants share when a large network aggregates in
     groups.
     """

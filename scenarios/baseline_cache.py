@@ -8,7 +8,6 @@ another machine lacks the folder, and computes its baselines itself.
 from __future__ import annotations
 
 import hashlib
-import sqlite3
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -18,6 +17,8 @@ from tempfile import TemporaryDirectory, mkstemp
 from typing import Any, Final, TypeVar
 
 import msgspec
+
+from peer.home.file_locks import acquire_file_lock
 
 T = TypeVar("T")
 
@@ -41,9 +42,8 @@ class BaselineCache:
         if self.folder is None or not self.folder.is_dir():
             return function()
         key = hashlib.sha256(repr((name, inputs)).encode()).hexdigest()
-        database = sqlite3.connect(self.folder / key, LOCK_TIMEOUT_S, isolation_level=None)
-        with self.measure(name), closing(database):
-            database.execute("BEGIN EXCLUSIVE")
+        path = self.folder / key
+        with self.measure(name), closing(acquire_file_lock(path, LOCK_TIMEOUT_S)) as database:
             database.execute("CREATE TABLE IF NOT EXISTS result (encoded BLOB)")
             for (encoded,) in database.execute("SELECT encoded FROM result"):
                 stored: T = msgspec.msgpack.decode(encoded, type=kind)

@@ -31,6 +31,7 @@ from peer.learning.encoded_dataset import Rows
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 from protocol.cards.tasks import Column, Settings, Target, Task, Thresholds
 from protocol.model_registry import KINDS
+from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 
 from .sim.inputs_and_results import (
@@ -229,6 +230,8 @@ def make_secagg_card(model: str) -> Task:
         model,
         name="scenario",
         privacy="sums",
+        updates="batched",
+        wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S,
         thresholds=Thresholds(1, 3),
         settings=settings,
     )

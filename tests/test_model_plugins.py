@@ -23,7 +23,7 @@ from peer.learning.models import fit, kind_of
 from peer.local_api.api_client import check_task_supported
 from peer.status.task_records import Served
 from peer.text.errors import ControlError
-from protocol.backward_compat import LATER_CARDS, is_legacy_compatible, is_offence
+from protocol.backward_compat import LATER_CARDS, is_offence
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Task, Thresholds, UnsupportedTask, open_task
 from protocol.messages import TaskCard
@@ -95,7 +95,6 @@ def test_card_names_the_package_of_its_model(site):
     assert replace(draft(), model="lda").package is None
     card = sign_task(model=MODEL, package=PACKAGE)
     assert isinstance(open_usable_task(card)[1], Task)
-    assert not is_legacy_compatible("task", card)
     assert not is_offence("task", card)
     assert ModelParam().convert(MODEL, None, None) == MODEL
 

@@ -505,9 +505,7 @@ class TrainingRun:
             "metrics": metrics,
             "scales": delta.scales.tolist(),
         }
-        statistics = b""
-        if turn.takes_statistics:
-            statistics = b"".join(values.tobytes() for values in delta.exact.values())
+        statistics = b"".join(values.tobytes() for values in delta.exact.values())
         self._client.submit_update(header, delta.words.data, statistics)
         self._is_synthetic = False
         self._has_own_weights = True
@@ -631,7 +629,7 @@ class TrainingRun:
         cards = Control.of(self._home).get("/tasks")["tasks"]
         card = next(card for card in cards if card["id"] == self._task_id)
         epsilon = card["custom"].get("total_epsilon")
-        if epsilon is not None:  # The daemon of an earlier release does not report it.
+        if epsilon is not None:
             self._reporter.report(
                 f"epsilon will be {epsilon:g} in total at delta {DELTA:g} for this device's data as a whole"
             )

@@ -51,7 +51,7 @@ class UpdateEncoder:
                 self.layout.measure_peaks(change)
             if not settings.is_private:
                 delta = encode_delta(self.card_layout, change, settings.update_bits)
-                self._check_rounding(shared, delta, turn)
+                self._check_rounding(shared, delta)
                 return delta
         except ValueError as error:
             raise ModelError(f"{error}, so nothing was sent. {NOT_FINITE_ADVICE}") from None
@@ -59,19 +59,13 @@ class UpdateEncoder:
         words = privatize_update(self.task, change, os.urandom)
         return Delta(words, np.full(len(self.task.tensors), compute_unit(self.task)))
 
-    def _check_rounding(self, shared: Weights, delta: Delta, turn: Instruction) -> None:
+    def _check_rounding(self, shared: Weights, delta: Delta) -> None:
         """Warn of the first statistic that is rounded more coarsely than its small values allow."""
         settings = self.task.training
-        if turn.takes_statistics and not self.task.is_masked:
+        if not self.task.is_masked:
             return
-        exact = set()
-        remedy = "upgrade Chinwag on every device, or standardize the inputs"
-        if turn.takes_statistics and not turn.has_older_participant:
-            exact = {index for index, _ in self.card_layout.wide_blocks}
-            remedy = "standardize the inputs, or list it in local=[...]"
-        steps = delta.scales
-        if self.task.is_masked:
-            steps = steps * 2 ** (settings.update_bits - settings.bits)
+        exact = {index for index, _ in self.card_layout.wide_blocks}
+        steps = delta.scales * 2 ** (settings.update_bits - settings.bits)
         for index, block in self.card_layout.statistic_blocks:
             if index in exact or steps[index] <= ABSOLUTE_TOLERANCE:
                 continue
@@ -86,7 +80,8 @@ class UpdateEncoder:
                 name = self._get_name(block.start + int(values.argmin()))
                 self.reporter.warn(
                     f"the values of the running statistic {name!r} differ so widely that rounding "
-                    f"erases the small ones, which can ruin predictions; {remedy}"
+                    f"erases the small ones, which can ruin predictions; standardize the inputs, "
+                    "or list it in local=[...]"
                 )
                 return
 

@@ -583,7 +583,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         else:
             if weight is not None and not accepts_sample_weights(card):
                 raise ValueError(
-                    f"the task {card.name} takes no sample_weight: it has epsilon, several targets or the format of Chinwag 0.2.0"
+                    f"the task {card.name} takes no sample_weight: it has epsilon, several targets or no update policy"
                 )
             check_task_columns(card, self._list_feature_names(), is_ordered=self._reader is None)
             labels = self._encode_task_target(card, y)

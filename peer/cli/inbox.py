@@ -101,19 +101,16 @@ def list_waiting(
     """
     # Describing hundreds of finished tasks is slow, and only an offered one asks for consent.
     are_answered = status.tasks and all(task.state != "offered" for task in status.tasks)
-    tasks = None if are_answered else routes.TASKS.call_if_served(control)
+    tasks = None if are_answered else routes.TASKS.call(control)
     activities = decode_activities(status, tasks.tasks if tasks else [], studies)
     items: list[InboxItem] = []
-    pending = routes.PENDING_PEERS.call_if_served(control)
-    if pending:
-        items += map(_describe_device, pending.pending)
+    items += map(_describe_device, routes.PENDING_PEERS.call(control).pending)
     if status.membership:
         items += map(_describe_revocation, status.membership.pending_revocations or ())
     names = [activity.name for activity in activities]
     if are_answered:
         names += [task.name for task in status.tasks]
-    approvals = routes.APPROVALS.call_if_served(control)
-    for approval in approvals.approvals if approvals else ():
+    for approval in routes.APPROVALS.call(control).approvals:
         items.append(_describe_approval(approval, is_name_unique=names.count(approval.name) <= 1))
     for activity in activities:
         requests = activity.list_requests()

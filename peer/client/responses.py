@@ -2,8 +2,7 @@
 
 `decode_response` validates a response and builds its schema. `view_response` gives the same
 attributes without importing the schema, which would add a third to the start of `chinwag status`. A
-view also reads the answers of an older daemon that is still running, and keeps the JSON value
-intact for `--json`. The routes in `routes.py` return views.
+view keeps the JSON value intact for `--json`. The routes in `routes.py` return views.
 """
 
 from __future__ import annotations

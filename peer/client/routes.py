@@ -15,8 +15,6 @@ from ..local_api.api_client import (
     Control,
     quote_segment,
 )
-from ..text.errors import ControlError, Exit
-from .outdated_daemon import advise_restart
 from .responses import view_response
 
 if TYPE_CHECKING:
@@ -96,23 +94,13 @@ class Route(Generic[Response]):
         path = self.path.format(*segments)
         if timeout_s is None:
             timeout_s = self.timeout_s
-        with advise_restart(control):
-            if self.method == "GET":
-                assert body is None, path
-                fields = control.get(path, timeout_s)
-            else:
-                fields = control.post(path, body, timeout_s)
+        if self.method == "GET":
+            assert body is None, path
+            fields = control.get(path, timeout_s)
+        else:
+            fields = control.post(path, body, timeout_s)
         response: Response = view_response(fields)
         return response
-
-    def call_if_served(self, control: Control) -> Response | None:
-        """Like `call`, but return None if the daemon is of a release without this route."""
-        try:
-            return self.call(control)
-        except ControlError as error:
-            if error.exit != Exit.USAGE:
-                raise
-            return None
 
 
 # This device

@@ -53,8 +53,7 @@ def allow_device(
         "exact_answers": limits.exact_answers,
         "epsilon": limits.epsilon,
     }
-    # An older daemon rejects the fields that it does not know, and null differs from an absent
-    # field.
+    # Null differs from an absent field.
     if limits.exact_times:
         body["exact_times"] = True
     if limits.open_tasks:
@@ -132,6 +131,5 @@ def find_grants(control: Control, device: str) -> list[StandingGrantSummary]:
 
 
 def fetch_standing_grants(control: Control) -> list[StandingGrantSummary]:
-    """Fetch all standing grants. The daemon of a release without standing consent has none."""
-    response = routes.STANDING_GRANTS.call_if_served(control)
-    return response.grants if response else []
+    """Fetch all standing grants."""
+    return routes.STANDING_GRANTS.call(control).grants

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from ..text.durations import parse_whole_seconds
 from ..text.formatting import plural
 
 if TYPE_CHECKING:
     from ..local_api.api_client import Control
     from ..schemas.responses import Status, TaskStatus, VerticalTaskStatus
     from ..schemas.responses.vertical import JointPredictions
-
-
-UNIT_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
 
 
 def post_vertical(control: Control, path: str, /, **body: Any) -> dict[str, Any]:
@@ -64,8 +62,8 @@ def parse_bucket(text: str | None) -> int | None:
     """Convert a duration such as "15m" to seconds. Raises BadParameter."""
     if text is None:
         return None
-    if match := re.fullmatch(r"([1-9][0-9]{0,7}) ?(s|m|min|h|d)", text):
-        return int(match[1]) * UNIT_SECONDS[match[2]]
+    if seconds := parse_whole_seconds(text):
+        return seconds
     raise click.BadParameter(f"{text!r} is not a duration; write 30s, 15m, 1h or 1d")
 
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from protocol.audit_checkpoints import WITNESS
 from protocol.backward_compat import LATER_CARDS
-from protocol.capabilities import Greeting, pack_capabilities
+from protocol.capabilities import UNSUPPORTED_PROTOCOL, Greeting, pack_capabilities
 from protocol.cards.task_record import PER_SITE
 from protocol.cards.task_requirements import (
     ADAPTIVE_CLIPPING,
@@ -235,6 +235,11 @@ class ConnectionManager:
         """
         assert link.certificate is not None
         hello = Greeting.from_hello(message)
+        if LATER_CARDS not in hello.capabilities:
+            # Such a peer would ban this device for forwarding a current card.
+            actions = self.close(link, CloseCode.VERSION, now)
+            self.note_version_refusal(link, UNSUPPORTED_PROTOCOL)
+            return actions
         if link.certificate.not_after <= now or self._membership.has_expired(now):
             # With an expired certificate on either side, the link serves only for renewal.
             is_roundabout = (
@@ -268,7 +273,7 @@ class ConnectionManager:
         sample = []
         # Otherwise, the extension offers the sample.
         if RECORD_OFFERS not in hello.capabilities or self._links.is_guest(link):
-            sample = self._view.sample(peer, lambda card: link.can_decode(RECORD, card))
+            sample = self._view.sample(peer)
         sample += self._recall_replaced_record(peer, now)
         actions += self._links.send_cards(link, RECORD, (self._membership.record, *sample))
         actions += self._exchanges.on_hello(link, now)
@@ -403,6 +408,11 @@ class ConnectionManager:
         reason.
         """
         return [*self.report_refusal(link, reason), *self.close_for_offense(link, code, now)]
+
+    def note_version_refusal(self, link: Link, reason: str) -> None:
+        """Keep the reason why a member's connection has ended with VERSION, whoever dialled."""
+        if link.certificate is not None and link.certificate.peer in self._view.neighbours:
+            self._view.neighbours[link.certificate.peer].last_error = reason
 
     def report_refusal(self, link: Link, reason: str) -> list[Action]:
         """Report why a member's frame was refused. Other clients are not reported, because anybody

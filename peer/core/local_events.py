@@ -26,7 +26,7 @@ def route_local_event(
             return parts.cards.add_task(card, None, now)
         case ev.AcceptTask(task, at_once, grant):
             approval = parts.exchanges.secagg.approve_in_advance(task, now) if at_once else []
-            return [*approval, *parts.commands.accept(task, now, at_once=at_once, grant=grant)]
+            return [*approval, *parts.commands.accept(task, now, grant=grant)]
         case ev.Approve(task):
             return parts.ledger.approve(task, now)
         case ev.ChooseVersion(task, version):

@@ -122,6 +122,8 @@ class MessageDispatcher:
                         actions += self._parts.connections.report_refusal(link, reason)
                     reason = reason or f"closed with code {code}"
                     actions += self._parts.connections.drop(link_id, reason, now)
+                    if code == CloseCode.VERSION:
+                        self._parts.connections.note_version_refusal(link, reason)
                     actions.append(Disconnect(link_id))
         for reason in link.connection.take_skip_reasons():
             actions += self._parts.connections.report_refusal(link, reason)

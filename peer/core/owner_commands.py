@@ -58,13 +58,10 @@ class OwnerCommands:
             if known.decision == OwnerDecision.ACCEPTED
         }
 
-    def accept(
-        self, task: TaskId, now: Seconds, *, at_once: bool, grant: Grant | None = None
-    ) -> list[Action]:
+    def accept(self, task: TaskId, now: Seconds, *, grant: Grant | None = None) -> list[Action]:
         """Record the owner's signed consent to a task and start loading its dataset.
 
-        If `at_once` is true, the data is aggregated immediately, under a waiver of the release
-        rule. Without a `grant`, the task keeps any earlier terms.
+        Without a `grant`, the task keeps any earlier terms.
         """
         participation = self._table.supported.get(task)
         if participation is None:
@@ -80,13 +77,12 @@ class OwnerCommands:
                     CommandRejected(f"its author has closed or revised {participation.task.name}")
                 ]
             # A proposal arrived while the rows were checked.
-            return self.accept(newest.task_id, now, at_once=at_once, grant=grant)
+            return self.accept(newest.task_id, now, grant=grant)
         if not has_room(self._table, self._view, participation, now):
             return [CommandRejected(TOO_MANY_TASKS)]
         record: tuple[StoredRecord, ...] = (
             KeepTask(task, participation.card, OwnerDecision.ACCEPTED),
             self._gate.allow(participation, grant, now),
-            *participation.statistics.set_waiver(at_once=at_once),
         )
         accepted = [
             Persist(record),

@@ -262,7 +262,7 @@ class KeepShown:
     prevent differencing attacks.
 
     `rows`, `company` and `roster` are hashes of the dataset, the member set and the session.
-    Erasing the task keeps this record.
+    Erasing the task keeps this record. Only tasks without an update policy have set `is_of_new`.
     """
 
     task: TaskId
@@ -270,7 +270,7 @@ class KeepShown:
     rows: bytes
     company: bytes
     roster: bytes
-    is_of_new: bool
+    is_of_new: bool = False
 
 
 @dataclass(frozen=True, slots=True)

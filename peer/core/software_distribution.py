@@ -3,9 +3,8 @@
 The daemon describes its cache with the command `configure` and runs each `ReleaseJob`. Wheels are
 pulled one chunk at a time, so a transfer needs no flow control and can resume from any neighbour.
 
-Platform and Python version travel in a message, because a new field in the peer record would need a
-second signed record for 0.1.0 peers. A device therefore knows the software only of members that it
-has been connected to.
+Platform and Python version travel in a message, and not in the peer record. A device therefore
+knows the software only of members that it has been connected to.
 """
 
 from __future__ import annotations

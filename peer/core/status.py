@@ -41,7 +41,6 @@ from .gossip.state.stored_statistics import StoredStatistics
 from .overlay.member_fields import NeighbourFields
 from .overlay.partial_view import View
 from .protocol_extension import NodeContext
-from .release_rule.legacy_task_status import find_legacy_shortage
 from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.statistics import SecureStatistics
@@ -185,8 +184,6 @@ class StatusReporter:
         waits = secagg.list_waits(
             participation, now, is_running=state == "running", needs_approval=needs_approval
         )
-        if task.has_private_sums and state == "listening" and participation.rows.are_enough:
-            waits.append(find_legacy_shortage(secagg.ledger.context, participation))
         waits += list_refit_waits(participation, self._view, now)
         if not participation.sharing.has_ended(now):
             waits.append(secagg.ledger.open_revisions.find_wait(participation))
@@ -218,6 +215,10 @@ class StatusReporter:
             wait, other_waits = self._add_advice(participation, wait, now)
         elif (file_wait := find_file_wait(participation)) is not None:
             other_waits = [file_wait]
+        if wait is not None and wait.cause == WaitCause.NO_POLICY:
+            maintainer = self._lifecycle.find_maintainer(participation.task_id)
+            advisor = ShortageAdvisor(secagg.ledger.state, participation, maintainer)
+            wait = advisor.choose_action(wait)
         blocked = describe_block(wait, subject, now)
         if other_waits and _is_displaced(wait, other_waits[0]):
             wait = other_waits.pop(0)

@@ -41,6 +41,7 @@ from ..home.datasets import (
     is_frame,
     merge_budgets,
 )
+from ..home.migrations.step_2_dataset_settings import adopt_earlier_settings
 from ..home.uploads import is_upload
 from ..home.withheld_columns import drop_columns, list_local_names, list_unread, withhold
 from ..learning.measurement_units import find_column_unit, unit_key
@@ -314,7 +315,8 @@ class DatasetCatalog:
         earlier_uses = [
             use for dataset in before if dataset["id"] == result.id for use in dataset["used_by"]
         ]
-        for task_use in self._list_task_uses() if replace else ():
+        is_repair = replace or "encoding" in Source.parse(source).layout
+        for task_use in self._list_task_uses() if is_repair else ():
             if any(use["id"] == task_use.id for use in earlier_uses):
                 # Otherwise the status would ask for this repair until the next polls.
                 await self._submit(RowsChanged(TaskId(bytes.fromhex(task_use.id))))
@@ -391,7 +393,7 @@ class DatasetCatalog:
         ]
         if unknown:
             await self.register(unknown)
-        self._adopt_earlier_settings()
+        adopt_earlier_settings(self.registry, self.list_uses, self._get_node().budgets)
         aliases = find_budget_aliases(self.registry.load(), self._get_node().budgets)
         if aliases:
             await self._submit(MergeBudgets(aliases))
@@ -417,32 +419,6 @@ class DatasetCatalog:
                 sources[table.source] = dataset.source
         if sources:
             await self._submit(ExtensionCommand(VERTICAL, "move", {"sources": sources}))
-
-    def _adopt_earlier_settings(self) -> None:
-        """Give each dataset, once, the mappings and budgets of the tasks and studies that used its
-        file before it was registered.
-        """
-        if all(dataset.is_migrated for dataset in self.registry.load()):
-            return
-        uses = self.list_uses()
-        budgets = self._get_node().budgets
-        with self.registry.edit() as datasets:
-            for use in uses:
-                dataset = find_by_source(datasets, use.source)
-                if dataset is None or dataset.is_migrated:
-                    continue
-                if not dataset.is_removed:
-                    remember_mapping(dataset.mapping, use.mapping, use.columns)
-                # The same file name under another id means that the link target or the archive
-                # member has changed.
-                for key in budgets.list_charged(
-                    bytes.fromhex(use.id), Source.parse(use.source).label
-                ):
-                    merge_budgets(datasets, kept=dataset.budget, merged=key)
-                    if key not in dataset.origins:
-                        dataset.origins.insert(0, key)
-            for dataset in datasets:
-                dataset.is_migrated = True
 
 
 def find_budget_aliases(datasets: Sequence[Dataset], budgets: PrivacyBudgets) -> dict[str, str]:

@@ -8,8 +8,6 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from protocol.device_counts import DEVICE_COUNTS
-
 from ..text.formatting import format_list
 
 DAY_S: Final = 86_400
@@ -72,9 +70,8 @@ def find_membership_warnings(status: Mapping[str, Any], now: float) -> list[Memb
             MembershipWarning("revocation-pending", message, "chinwag revoke DEVICE", hint)
         )
     if membership["withheld"]:
-        # Release 0.7.0 introduced this capability, and the founder's decision.
-        has_older = any(DEVICE_COUNTS not in each["capabilities"] for each in status["members"])
-        warnings.append(warn_of_withheld(membership["withheld"], has_older=has_older))
+        warnings.append(warn_of_withheld(membership["withheld"]))
+    warnings += _warn_of_lacking_members(status["members"])
     restored_at = membership["restored_at"]
     if restored_at is not None and now - restored_at < DAY_S:
         message = (
@@ -95,13 +92,24 @@ def find_membership_warnings(status: Mapping[str, Any], now: float) -> list[Memb
     return warnings
 
 
-def warn_of_withheld(names: Sequence[str], *, has_older: bool = True) -> MembershipWarning:
+def warn_of_withheld(names: Sequence[str]) -> MembershipWarning:
     """Return the warning that revocations from before a recovery still apply on this device."""
     message = f"Revoked before the recovery, and refused here until the new founder has decided: {format_list(names)}."
-    hint = "on the founder"
-    if has_older:
-        hint += "; if that runs Chinwag 0.6 or older and keeps a device, also run chinwag revoke DEVICE --dismiss here"
-    return MembershipWarning("revocation-withheld", message, "chinwag inbox", hint)
+    return MembershipWarning("revocation-withheld", message, "chinwag inbox", "on the founder")
+
+
+def _warn_of_lacking_members(members: Sequence[Mapping[str, Any]]) -> list[MembershipWarning]:
+    """Return one warning for each set of features that some members lack."""
+    names: dict[str, list[str]] = {}
+    for member in members:
+        if member["lacks"]:
+            names.setdefault(format_list(member["lacks"]), []).append(member["name"])
+    hint = "shows their releases; update Chinwag there, or revoke a device that holds others up"
+    warnings = []
+    for features, lacking in names.items():
+        message = f"Left out of {features} until its software is updated: {format_list(lacking)}."
+        warnings.append(MembershipWarning("features-lacking", message, "chinwag peers", hint))
+    return warnings
 
 
 def warn_of_expiry(until: float, now: float) -> MembershipWarning | None:

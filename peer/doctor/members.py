@@ -21,9 +21,7 @@ class _Connection(msgspec.Struct, frozen=True):
 
 
 class Member(msgspec.Struct, frozen=True):
-    """The fields of an entry of `GET /peers` that the checks need. The daemon of an earlier release
-    reports no `connection`.
-    """
+    """The fields of an entry of `GET /peers` that the checks need."""
 
     id: str
     name: str | None

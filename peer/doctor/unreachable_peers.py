@@ -10,6 +10,8 @@ import sys
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from protocol.capabilities import UNSUPPORTED_PROTOCOL
+from protocol.connection import describe_close
 from protocol.messages import CloseCode
 
 from ..links.connection_errors import STALLED_HANDSHAKE
@@ -36,6 +38,10 @@ MEMBERSHIP_EXPIRED: Final = Advice(
     "{name}'s membership has expired, or one of the two clocks is wrong.",
     "Check both clocks. If they are correct, start {name} while a device that can invite is online, which renews the membership. "
     "If every such device is lost, recover the network with: chinwag recover",
+)
+OUTDATED: Final = Advice(
+    "{name} is refused, because its software is too old to take part in anything.",
+    "Install the current Chinwag on {name}. It keeps its membership and its data.",
 )
 AWAITS_RECOVERY: Final = Advice(
     "{name} has not been seen since the network was recovered.",
@@ -78,11 +84,12 @@ ADVICE: Final[Mapping[str, Advice]] = {
     "its membership has": MEMBERSHIP_EXPIRED,
     "its membership ended": MEMBERSHIP_EXPIRED,
     "this device's membership has ended": MEMBERSHIP_EXPIRED,
-    f"closed with code {int(CloseCode.NOT_MEMBER)}": MEMBERSHIP_EXPIRED,
+    describe_close(CloseCode.NOT_MEMBER): MEMBERSHIP_EXPIRED,
     "does not accept this peer as a member": NOT_A_MEMBER,
     "is not a member of this network": NOT_A_MEMBER,
     "the other side speaks": VERSION_MISMATCH,
-    f"closed with code {int(CloseCode.VERSION)}": VERSION_MISMATCH,
+    describe_close(CloseCode.VERSION): VERSION_MISMATCH,
+    UNSUPPORTED_PROTOCOL: OUTDATED,
 }
 """Advice keyed by a substring of the last connection error."""
 

@@ -1,8 +1,7 @@
 """The construction of a new task from the columns of a table, the author's options and the state of
 the network.
 
-The CLI and the REST API both call `build_task`. It is a library and not a route, because the CLI
-also drives older daemons.
+The CLI and the REST API both call `build_task`.
 """
 
 from __future__ import annotations
@@ -70,7 +69,6 @@ def build_task(
     network: NetworkView,
     now: int,
     *,
-    bounds: Mapping[str, Any] | None = None,
     names: Mapping[str, str] = TITLES,
 ) -> Draft:
     """Build and validate a new task.
@@ -86,9 +84,6 @@ def build_task(
         The members and the owner's defaults.
     now : int
         The Unix time in seconds.
-    bounds : mapping, optional
-        The result of `with_secure_aggregation` for the table. It is needed only if a member runs
-        version 0.2.0.
     names : mapping
         The names that the calling interface has for the features in `rules.py`.
 
@@ -104,8 +99,6 @@ def build_task(
         request = _set_columns(request, options)
         plan = plan_task(request, options, network)
         request = plan.request
-        if request.privacy == "sums" and request.updates is None and bounds is not None:
-            request = _set_observed_bounds(request, bounds)
         request, range_warnings = _set_target_range(request, options)
         task = _validate(request, now)
         if network.is_mine and _is_evaluation_free(task):
@@ -254,28 +247,6 @@ def _set_target_range(request: NewTask, options: TaskOptions) -> tuple[NewTask, 
             f"The range of {request.target.name} has no effect: only secure aggregation bounds a numeric target."
         ]
     return replace(request, target=_set_range(request.target, options.ranges)), []
-
-
-def _set_observed_bounds(request: NewTask, bounds: Mapping[str, Any]) -> NewTask:
-    """Add the ranges and the row limit that version 0.2.0 needs for secure aggregation, unless the
-    author has chosen them.
-    """
-    observed = [*bounds["columns"], bounds["target"]]
-    ranges = {
-        value["name"]: (value["low"], value["high"])
-        for value in observed
-        if value.get("low") is not None
-    }
-    columns = []
-    for column in request.columns:
-        if column.low is None:
-            column = _set_range(column, ranges)
-        columns.append(column)
-    request = replace(request, columns=tuple(columns))
-    if request.target.low is None:
-        request = replace(request, target=_set_range(request.target, ranges))
-    max_rows = request.thresholds.max_rows or bounds["thresholds"].get("max_rows")
-    return replace(request, thresholds=replace(request.thresholds, max_rows=max_rows))
 
 
 def _validate(request: NewTask, now: int) -> Task:

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
+from protocol.capabilities import SECURE_AGGREGATION
 from protocol.cards.task_record import DEFAULT_COLLUDERS
 
 from ..core.tasks.owner_decision import OwnerDecision
@@ -20,31 +21,27 @@ other device.
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """Another member of the network.
-
-    `is_capable` is true if it supports secure aggregation (0.2.0), and `is_current` if it supports
-    update policies too (0.3.0). `capabilities` are those that it last advertised.
+    """Another member of the network. `capabilities` are those that it last advertised, and `lacks`
+    names the families of them that it is known to lack.
     """
 
     id: str
     name: str
     is_online: bool = True
-    is_capable: bool = True
-    is_current: bool = True
     version: str | None = None
     capabilities: tuple[str, ...] = ()
+    lacks: tuple[str, ...] = ()
 
     @property
     def is_unknown(self) -> bool:
         """True if the member has never been connected to this device, so that nothing is known
         about its software.
         """
-        return (
-            self.is_current
-            and not self.is_online
-            and self.version is None
-            and not self.capabilities
-        )
+        return not (self.is_online or self.version or self.capabilities or self.lacks)
+
+    @property
+    def can_mask(self) -> bool:
+        return SECURE_AGGREGATION.name not in self.lacks
 
     def supports(self, capability: str) -> bool:
         """Return True if the member has a capability. Devices that sleep may never meet, so an
@@ -86,7 +83,7 @@ class NetworkView:
     def can_mask(self) -> bool:
         """True if the members and the invited devices are enough for secure aggregation.
 
-        Members that are offline or too old count, so that neither ever makes a task less private.
+        Members that are offline or lack it count, so that neither ever makes a task less private.
         """
         return 1 + len(self.members) + self.invited_devices >= MIN_MASKED_DEVICES
 
@@ -111,12 +108,7 @@ class NetworkView:
             for task in status["tasks"]
             if task.get("is_included")
         )
-        if "members" in status:
-            members = msgspec.convert(status["members"], tuple[Member, ...])
-        else:
-            # A daemon of version 0.2.0 reports only their number.
-            numbers = range(2, status["summing_peers"] + 2)
-            members = tuple(Member("", f"device {number}", is_current=False) for number in numbers)
+        members = msgspec.convert(status["members"], tuple[Member, ...])
         abandoned = {
             card["name"]: card["id"] for card in cards if is_abandoned_by(card, status["peer"])
         }

@@ -10,44 +10,18 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from protocol.cards.compatible_revisions import DEFAULT_NEEDS
+from protocol.capabilities import FLAGGED_CAPABILITIES, NAMED_CAPABILITIES
 from protocol.cards.task_record import DEFAULT_COLLUDERS, MAX_EXPECTED, PER_SITE
-from protocol.cards.task_requirements import (
-    ADAPTIVE_CLIPPING,
-    AUTO_TUNE,
-    DERIVED_COLUMNS,
-    DIFFERENTIAL_PRIVACY,
-    LEDGER,
-    MIN_VERSION,
-    SINGLE_CLASS,
-    STORED_STATISTICS,
-    SUBMODELS,
-)
 from protocol.model_registry import KINDS
-from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S
-from protocol.secagg.cohort import MAX_COHORT_SIZE
+from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.stored_statistics import MAX_CONTRIBUTORS, may_store_statistics
 from protocol.versions import parse_version
 
-from ..learning.embeddings import parse_embedding
 from ..text.formatting import join_names
 from ..text.user_messages import UserMessage, add_hint
 from .network_view import MIN_MASKED_DEVICES, EarlierTask, Member, NetworkView
 from .options import DraftError, TaskOptions
-from .task_request import NewSettings, NewTask
-
-DEFAULT_UPDATES: Final = "batched"
-
-UNADVERTISED_ABILITIES: Final = (
-    DERIVED_COLUMNS,
-    LEDGER,
-    DIFFERENTIAL_PRIVACY,
-    MIN_VERSION,
-    SUBMODELS,
-)
-"""The capabilities of version 0.3.0. `Member.is_current` stands for them, because that version does
-not advertise them all.
-"""
+from .task_request import DEFAULT_UPDATES, NewSettings, NewTask
 
 DEFAULT_OPEN_PEERS: Final = 2
 """Default minimum number of devices in an open task."""
@@ -97,13 +71,8 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
     open_reason = None
     if privacy is None and not network.can_mask:
         open_reason = f"secure aggregation needs {MIN_MASKED_DEVICES} devices or more, and the network has {len(network.members) + 1} and no invite for enough others"
-    elif privacy is None:
-        if blocker := find_secagg_blocker(request.model, options.min_peers):
-            raise MasksRuledOut(blocker)
-        if request.wait_for_absent is None and _is_trained_over_groups(request, network):
-            # Only a card that keeps absent devices is trained over groups, so the members that
-            # cannot do that are left out.
-            request = replace(request, wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S)
+    elif privacy is None and (blocker := find_secagg_blocker(request.model, options.min_peers)):
+        raise MasksRuledOut(blocker)
 
     warnings = []
     outdated = [member for member in network.members if _is_outdated(member, request.min_version)]
@@ -113,7 +82,7 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
             f"These devices need Chinwag {request.min_version} or newer to take part: {_join(outdated)}."
         )
 
-    request, tuning_warnings = _choose_tuning(request, options, members)
+    request, tuning_warnings = _choose_tuning(request, options)
     warnings += tuning_warnings
     propose = options.propose
     if propose is None and request.extra_targets:
@@ -124,11 +93,7 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
         plan = _plan_secure_task(request, options, propose, network, members)
         if privacy is None and 1 + len(network.members) < MIN_MASKED_DEVICES:
             warnings.append(INVITES_ARE_OPEN)
-    unknown = [member for member in members if member.is_unknown]
-    if unknown and _needs_current_release(plan.request):
-        warnings.append(
-            f"This device has never met {_join(unknown)}. Chinwag must be up to date there to take part in this task."
-        )
+    warnings += warn_of_lacking_members(plan.request.needs, plan.request.updates, members)
     return TaskPlan(plan.request, (*warnings, *plan.warnings), open_reason)
 
 
@@ -141,12 +106,6 @@ def find_secagg_blocker(model: str, min_peers: int | None) -> str | None:
     if min_peers is not None and min_peers < MIN_MASKED_DEVICES:
         return f"it needs {MIN_MASKED_DEVICES} devices, and the task may start with {min_peers}"
     return None
-
-
-def _is_trained_over_groups(request: NewTask, network: NetworkView) -> bool:
-    """Return True if a secure task needs several sums, on more devices than fit one cohort."""
-    needs_several_sums = not KINDS[request.model].is_one_sum or request.is_evaluated
-    return needs_several_sums and 1 + len(network.members) > MAX_COHORT_SIZE
 
 
 def min_secagg_peers(colluders: int | None) -> int:
@@ -170,62 +129,34 @@ def _is_outdated(member: Member, minimum: str | None) -> bool:
     """Return True if a member is known to run a software version older than `minimum`."""
     if minimum is None:
         return False
-    return not member.is_current or parse_version(member.version or minimum) < parse_version(
-        minimum
-    )
+    return parse_version(member.version or minimum) < parse_version(minimum)
 
 
 def _plan_open_task(
     request: NewTask, options: TaskOptions, propose: bool | None, members: Sequence[Member]
 ) -> TaskPlan:
-    older = [member for member in members if not member.is_current]
-    if propose is False or (propose is None and older):
+    if propose is False:
         request = drop_single_categories(request)
     request = replace(
         request,
         privacy="open",
         thresholds=replace(request.thresholds, min_peers=options.min_peers or DEFAULT_OPEN_PEERS),
     )
-    lacking = [member for member in members if not member.supports(SINGLE_CLASS)]
-    if lacking and SINGLE_CLASS in request.needs:
-        raise DraftError(
-            f"Chinwag on {_join(lacking)} is too old for an open task with only one class. Update it, or name a second class."
-        )
     has_categories = any(column.texts for column in request.columns)
     if propose is not None:
         request = replace(request, is_extensible=propose)
-    elif has_categories and not older:
+    elif has_categories:
         request = replace(request, is_extensible=True)
     if _can_store_statistics(request, members):
         request = replace(request, stores_statistics=True)
-
-    able = _list_able_members(request, members)
-    too_old = [
-        member
-        for member in members
-        if member not in able or (request.has_submodels and member in older)
-    ]
-    if too_old:
-        return TaskPlan(request, (_warn_of_old_members(too_old),))
-    needs_newer_peers = request.is_extensible is not None or any(
-        column.source for column in request.columns
-    )
-    oldest = [member for member in members if not member.is_capable]
-    if needs_newer_peers and oldest:
-        return TaskPlan(
-            request,
-            (f"{_join(oldest)} may run a Chinwag that is too old for categories and dates.",),
-        )
     return TaskPlan(request)
 
 
 def _can_store_statistics(request: NewTask, members: Sequence[Member]) -> bool:
-    """Return True if an open task's model and all known members allow stored statistics, which keep
-    absent devices in the model.
+    """Return True if an open task's model and the network's size allow stored statistics, which
+    keep absent devices in the model.
     """
-    if len(members) >= MAX_CONTRIBUTORS or not all(
-        member.supports(STORED_STATISTICS) for member in members
-    ):
+    if len(members) >= MAX_CONTRIBUTORS:
         return False
     return may_store_statistics(
         request.model, request.protocol, has_submodels=request.has_submodels
@@ -240,24 +171,11 @@ def _plan_secure_task(
     members: Sequence[Member],
 ) -> TaskPlan:
     request = replace(request, privacy="sums")
-    older = [member for member in members if member.is_capable and not member.is_current]
-    chosen_updates = options.updates or network.default_updates
-    needs_policy = (
-        chosen_updates is not None
-        or options.expected is not None
-        or propose
-        or request.has_submodels
-    )
-    needs_policy = needs_policy or request.forecast is not None
-    needs_policy = needs_policy or request.definitions is not None
-    if older and not needs_policy and request.wait_for_absent is None:
-        return _plan_task_without_policy(request, options.min_peers, members)
-
-    current = [member for member in members if member.is_current]
-    updates = chosen_updates or DEFAULT_UPDATES
+    updates = options.updates or network.default_updates or DEFAULT_UPDATES
+    n_masking = 1 + sum(member.can_mask for member in members)
     warnings = []
     if updates == "batched" and options.min_peers is None:
-        request, cluster_warnings = _drop_impossible_clusters(request, len(current) + 1)
+        request, cluster_warnings = _drop_impossible_clusters(request, n_masking)
         warnings += cluster_warnings
     thresholds = replace(
         request.thresholds, min_peers=options.min_peers or _count_required_devices(request)
@@ -265,13 +183,12 @@ def _plan_secure_task(
     request = replace(
         request, updates=updates, is_extensible=propose is not False, thresholds=thresholds
     )
-    request, absence_warnings = _keep_absent_devices(request, current)
-    warnings += absence_warnings
+    if request.wait_for_absent is None:
+        request = replace(request, wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S)
     if request.epsilon is not None:
-        request, clipping_warnings = _choose_clipping(request, current)
-        warnings += clipping_warnings
+        request = replace(request, has_adaptive_clipping=True)
     request = _choose_bins(request)
-    able = _list_able_members(request, current)
+    able = _list_able_members(request.needs, updates, members)
     if options.expected is not None:
         request = replace(request, expected=tuple(sorted({network.id, *options.expected})))
     elif options.min_peers is None:
@@ -279,7 +196,7 @@ def _plan_secure_task(
         request = replace(request, expected=tuple(sorted({network.id, *awaited})))
     if not request.is_extensible:
         request = drop_single_categories(request)
-    warnings += _warn_of_missing_members(request, members, able)
+    warnings += _warn_of_missing_members(request, able)
     warnings += _warn_of_earlier_cohorts(request, network)
     return TaskPlan(request, tuple(warnings))
 
@@ -317,61 +234,34 @@ def _drop_impossible_clusters(request: NewTask, devices: int) -> tuple[NewTask, 
     return replace(request, clusters=None, prunes_clusters=None), [warning]
 
 
-def _needs_current_release(request: NewTask) -> bool:
-    """Return True if a task excludes release 0.3.0 for good. Its author drops the default
-    requirements on meeting such a member.
-    """
-    return request.updates == PER_SITE or not DEFAULT_NEEDS.union(
-        UNADVERTISED_ABILITIES
-    ).issuperset(request.needs)
-
-
-def _list_able_members(request: NewTask, members: Sequence[Member]) -> list[Member]:
-    """Return the members that advertise all the capabilities of a task that were added after
-    version 0.3.0.
-    """
-    required = set(request.needs).difference(UNADVERTISED_ABILITIES)
-    if request.updates == PER_SITE:
+def _list_able_members(
+    needs: Iterable[str], updates: str | None, members: Sequence[Member]
+) -> list[Member]:
+    """Return the members that have all requirements of a task which a HELLO can show."""
+    required = set(needs).intersection((*NAMED_CAPABILITIES, *FLAGGED_CAPABILITIES))
+    if updates == PER_SITE:
         required.add(PER_SITE)
     return [member for member in members if all(map(member.supports, required))]
 
 
-def _keep_absent_devices(request: NewTask, members: Sequence[Member]) -> tuple[NewTask, list[str]]:
-    """Set the default wait, which also keeps the rows of offline devices in the model, or warn of
-    the members that cannot do that.
+def warn_of_lacking_members(
+    needs: Iterable[str], updates: str | None, members: Sequence[Member]
+) -> list[str]:
+    """Return a warning if members cannot take part in a task with these requirements and this
+    update policy.
     """
-    if request.wait_for_absent is not None:
-        return request, []
-    is_final = request.epsilon is not None or request.min_version is not None
-    if is_final and (not members or any(member.is_unknown for member in members)):
-        return request, []  # The task could not be revised for an older member later.
-    lacking = [member for member in members if not member.supports(ABSENT_DEVICES)]
+    able = _list_able_members(needs, updates, members)
+    lacking = [member for member in members if member not in able]
     if not lacking:
-        return replace(request, wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S), []
-    return request, [
-        f"Updates of this task can omit devices that are offline, because Chinwag is too old on {_join(lacking)}."
+        return []
+    return [
+        f"The software on {_join(lacking)} lacks a feature of this task. To take part, update Chinwag there."
     ]
 
 
-def _choose_clipping(request: NewTask, members: Sequence[Member]) -> tuple[NewTask, list[str]]:
-    """Give a task with noise adaptive clipping, or warn of the members that lack it.
-
-    A task on vectors leaves those members out, because they would spend their budget on estimating
-    hundreds of ranges, and fail.
-    """
-    lacking = [member for member in members if not member.supports(ADAPTIVE_CLIPPING)]
-    if not lacking or parse_embedding([column.name for column in request.columns]):
-        return replace(request, has_adaptive_clipping=True), []
-    return request, [
-        f"This task will underestimate rare risks and long tails, because Chinwag is too old on {_join(lacking)}."
-    ]
-
-
-def _choose_tuning(
-    request: NewTask, options: TaskOptions, members: Sequence[Member]
-) -> tuple[NewTask, list[str]]:
+def _choose_tuning(request: NewTask, options: TaskOptions) -> tuple[NewTask, list[str]]:
     """Tune a neural network automatically if the author asks for it, or has left its penalty
-    alone. Beside a member that is too old, keep the fixed settings, and warn.
+    alone.
     """
     kind = KINDS[request.model]
     settings = request.settings or NewSettings()
@@ -379,23 +269,13 @@ def _choose_tuning(
     if is_wanted is None:
         has_defaults = request.alpha in (None, kind.alpha) and request.epsilon is None
         is_wanted = has_defaults and "auto_tune" in kind.settings
-    warnings = warn_of_fixed_settings(members) if is_wanted else []
-    settings = replace(settings, auto_tune=True if is_wanted and not warnings else None)
+    settings = replace(settings, auto_tune=is_wanted or None)
+    warnings = []
     if settings.auto_tune and options.has_sample_weights:
         warnings.append(
             "Automatic tuning counts sample weights as rows, so scale them to a mean of about 1."
         )
     return replace(request, settings=None if settings == NewSettings() else settings), warnings
-
-
-def warn_of_fixed_settings(members: Sequence[Member]) -> list[str]:
-    """Return a warning if a member is too old for automatic tuning."""
-    lacking = [member for member in members if not member.supports(AUTO_TUNE)]
-    if not lacking:
-        return []
-    return [
-        f"The neural network uses fixed settings, which learn less than automatic tuning, because Chinwag is too old on {_join(lacking)}."
-    ]
 
 
 def _choose_bins(request: NewTask) -> NewTask:
@@ -411,27 +291,6 @@ def _choose_bins(request: NewTask) -> NewTask:
     return replace(request, settings=None if settings == NewSettings() else settings)
 
 
-def _plan_task_without_policy(
-    request: NewTask, min_peers: int | None, members: Sequence[Member]
-) -> TaskPlan:
-    """Plan secure aggregation in the format of version 0.2.0, which has no update policy and needs
-    the range of every column.
-    """
-    able = [member for member in members if member.is_capable]
-    older = [member for member in able if not member.is_current]
-    if min_peers is None:
-        online = 1 + sum(member.is_online for member in able)
-        min_peers = max(_count_required_devices(request), min(online, MAX_COHORT_SIZE))
-    request = drop_single_categories(request)
-    request = replace(request, thresholds=replace(request.thresholds, min_peers=min_peers))
-    advice = (
-        f"The task uses the format of Chinwag 0.2.0 so that {_join(older)} can take part: its ranges and categories come from "
-        "your file alone, and it has no update policy. To use the current format without them, choose an update policy"
-    )
-    warning = UserMessage(f"{advice} (--updates).", f"{advice}.")
-    return TaskPlan(request, (warning, *_warn_of_missing_members(request, members, able)))
-
-
 def _count_required_devices(request: NewTask) -> int:
     """Return the number of devices that gives each of a task's clusters a quorum. Pruned clusters
     may shrink to one.
@@ -442,16 +301,9 @@ def _count_required_devices(request: NewTask) -> int:
     return quorum * request.clusters
 
 
-def _warn_of_missing_members(
-    request: NewTask, members: Sequence[Member], able: Sequence[Member]
-) -> list[str]:
-    """Return warnings about the members that are too old for a secure task, or offline when it
-    starts.
-    """
+def _warn_of_missing_members(request: NewTask, able: Sequence[Member]) -> list[str]:
+    """Return warnings if too few members can take part in a secure task, or some are offline."""
     warnings = []
-    too_old = [member for member in members if member not in able]
-    if too_old:
-        warnings.append(_warn_of_old_members(too_old))
     required = request.thresholds.min_peers
     offline = [member for member in able if not member.is_online]
     unexpected = [member for member in offline if member.id not in (request.expected or ())]
@@ -473,10 +325,6 @@ def _warn_of_missing_members(
             f"The task will not wait for {_join(unexpected)} (offline). Joining later needs {condition}."
         )
     return warnings
-
-
-def _warn_of_old_members(members: Iterable[Member]) -> str:
-    return f"Too old to take part in this task until Chinwag is updated there: {_join(members)}."
 
 
 def _warn_of_earlier_cohorts(request: NewTask, network: NetworkView) -> list[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Literal
 
@@ -13,12 +12,14 @@ from protocol.cards.task_drafts import replace_task
 from protocol.cards.task_revisions import extend_task, list_categories, list_extra_classes
 from protocol.cards.tasks import Settings, Task
 from protocol.model_registry import KINDS
+from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.stored_statistics import may_store_statistics
 from protocol.wire import OutOfBounds
 
 from ..local_api.request_model import RequestModel
 from .options import DraftError, TaskOptions, UpdatePolicy
 from .rules import apply_rules
+from .task_request import DEFAULT_UPDATES
 
 
 class Revision(RequestModel, frozen=True):
@@ -60,7 +61,7 @@ class Revision(RequestModel, frozen=True):
         invalid or unchanged.
 
         `participants` holds the ids of the devices that the revised task should wait for before
-        training starts. `stores_statistics` is false if one of them is too old for that. To return
+        training starts. `stores_statistics` is false if there are too many for that. To return
         to secure aggregation, pass the last secure revision as `task`. `may_repeat` allows an
         unchanged task, which gives private training a new budget.
         """
@@ -92,9 +93,10 @@ class Revision(RequestModel, frozen=True):
             settings = changes.get("settings", task.settings) or Settings()
             settings = replace(settings, auto_tune=self.auto_tune or None)
             changes["settings"] = None if settings == Settings() else settings
-        if self.updates is not None and task.has_private_sums and not task.uses_ledger:
-            # The task leaves the format of version 0.2.0, so it no longer needs ranges or a row
-            # limit.
+        if extended.lacks_update_policy:
+            # Only a task without a policy needs ranges and a row limit.
+            changes["updates"] = DEFAULT_UPDATES
+            changes["wait_for_absent"] = DEFAULT_WAIT_FOR_ABSENT_S
             changes["columns"] = tuple(
                 replace(column, low=None, high=None) for column in changes["columns"]
             )
@@ -162,19 +164,3 @@ class Revision(RequestModel, frozen=True):
 
     def _select(self, *names: str) -> dict[str, Any]:
         return {name: getattr(self, name) for name in names if getattr(self, name) is not None}
-
-
-def warn_of_older_members(status: Mapping[str, Any], card: Mapping[str, Any]) -> list[str]:
-    """Return a warning if some members' software is too old to notice that a task was revised or
-    closed.
-    """
-    older = [
-        member["name"]
-        for member in status["members"]
-        if not member["is_current"] and not card["updates"]
-    ]
-    if older:
-        return [
-            f"An older Chinwag keeps running {card['id'][:8]} until its owner leaves it: {', '.join(older)}."
-        ]
-    return []

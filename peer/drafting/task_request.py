@@ -15,16 +15,18 @@ from protocol.cards.task_definitions import TaskDefinitions
 from protocol.cards.task_drafts import derive_needs
 from protocol.cards.tasks import DEFAULT_MIN_ROWS, Task
 from protocol.model_registry import KINDS
+from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.versions import parse_version
 from protocol.wire import WireError
 
 from .. import __version__
 from ..local_api.request_model import RequestModel
 
+DEFAULT_UPDATES: Final = "batched"
+"""The update policy of a secure task whose request names none."""
+
 _ORIGINAL_COLUMN_FIELDS: Final = {"unit": None, "low": None, "high": None}
-"""The optional fields of a column that every version knows. Requests state them even if they are
-empty.
-"""
+"""The optional fields of a column that requests state even if they are empty."""
 
 
 class NewColumn(RequestModel, frozen=True):
@@ -166,9 +168,7 @@ class NewTask(RequestModel, frozen=True):
         return derive_needs(msgspec.structs.asdict(self)) or ()
 
     def to_json(self) -> dict[str, Any]:
-        """Return the request as JSON values. Unset fields are omitted, because an older daemon
-        rejects those that it does not know.
-        """
+        """Return the request as JSON values. Unset fields are omitted."""
         fields: dict[str, Any] = _normalize(msgspec.to_builtins(self))
         fields["columns"] = [_ORIGINAL_COLUMN_FIELDS | column for column in fields["columns"]]
         return fields
@@ -181,6 +181,12 @@ class NewTask(RequestModel, frozen=True):
             raise WireError(
                 'Task.privacy: choose "sums" for secure aggregation or "open", or let POST /tasks/plan choose'
             )
+        if self.privacy == "sums" and self.updates is None:
+            wait_s = self.wait_for_absent
+            if wait_s is None:
+                wait_s = DEFAULT_WAIT_FOR_ABSENT_S
+            request = msgspec.structs.replace(self, updates=DEFAULT_UPDATES, wait_for_absent=wait_s)
+            return request.build_card(network, author, created)
         if self.ends is not None and self.ends <= created:
             raise WireError("Task.ends: the task would be over before it begins")
         fields = _normalize(msgspec.to_builtins(self))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import msgspec
 
-from ..drafting.network_view import Member
 from ..learning.embeddings import Embedding, Medium
 from .storage import FeedState, MediaSettings
 
@@ -52,13 +51,10 @@ class Render(msgspec.Struct, frozen=True, tag=True):
 
 
 class Locate(msgspec.Struct, frozen=True, tag=True):
-    """Find the encoder of an `embedding` on this device, or else the default one for a new task
-    with these `members`.
-    """
+    """Find the encoder of an `embedding` on this device, or else the default one for a new task."""
 
     medium: Medium
     embedding: Embedding | None
-    members: list[Member]
 
 
 class Prepare(msgspec.Struct, frozen=True, tag=True):
@@ -71,11 +67,10 @@ Request = Update | Encode | Identify | Render | Locate | Prepare
 
 
 class Located(msgspec.Struct, frozen=True):
-    """The folder of an encoder and its embedding, with a warning if older members limit that."""
+    """The folder of an encoder and its embedding."""
 
     folder: str
     embedding: Embedding
-    warning: str | None = None
 
 
 class Prepared(msgspec.Struct, frozen=True):

@@ -34,7 +34,7 @@ from .encoder_requests import (
     Request,
     Update,
 )
-from .media_datasets import EncodedDataset, choose_embedding, report_write_errors
+from .media_datasets import EncodedDataset, create_embedding, report_write_errors
 from .media_sources import (
     attach_label_table,
     choose_layout,
@@ -107,8 +107,7 @@ class EncoderServer:
             folder = find_cached(name, request.medium)
             if folder is None:
                 return None
-            choice = choose_embedding(folder, name, request.medium, None, request.members)
-            return Located(str(folder), choice.embedding, choice.warning)
+            return Located(str(folder), create_embedding(folder, name, request.medium, None))
         folder = find_encoder(embedding, list_encoder_folders(self._home))
         if folder is None and find_cached(embedding.encoder, embedding.medium) is None:
             return None

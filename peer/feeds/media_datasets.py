@@ -6,53 +6,25 @@ its download needs the owner's consent.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
-from protocol.media_preprocessing import MEDIA_2
-
-from ..drafting.network_view import Member
 from ..home.datasets import DatasetRegistry, find_by_source, merge_budgets
 from ..learning.embeddings import Embedding, Medium
 from ..learning.errors import describe_os_error
 from ..media.encoder_files import compute_digest
 from ..tabular.io.file_validation import source_id
 from ..text.errors import ControlError, Exit
-from ..text.formatting import format_list
 from .media_sources import name_dataset
 from .media_table import MediaUpdate
 from .storage import Feed, MediaSettings
 
-FIRST_VERSION_LIMITS: Final[dict[Medium, str]] = {
-    "image": "sees only the centre of each picture",
-    "sound": "hears nothing above 8 kHz",
-}
-"""Descriptions of the content that version 1 of the preprocessing discards."""
 
-
-@dataclass(frozen=True, slots=True)
-class EmbeddingChoice:
-    """The embedding of a new task, and a warning if older members limit it."""
-
-    embedding: Embedding
-    warning: str | None = None
-
-
-def choose_embedding(
-    folder: Path, name: str, medium: Medium, text_column: str | None, members: Sequence[Member]
-) -> EmbeddingChoice:
-    """Choose the latest preprocessing that all members have. Raises DataError."""
-    older = [member.name for member in members if not member.supports(MEDIA_2)]
-    if not older or medium not in FIRST_VERSION_LIMITS:
-        return EmbeddingChoice(Embedding(medium, name, compute_digest(folder, medium), text_column))
-    warning = (
-        f"This task {FIRST_VERSION_LIMITS[medium]}, because Chinwag is too old on "
-        f"{format_list(older)}. To avoid that, create it after the update."
-    )
-    return EmbeddingChoice(Embedding(medium, name, compute_digest(folder, medium, 1)), warning)
+def create_embedding(folder: Path, name: str, medium: Medium, text_column: str | None) -> Embedding:
+    """Return the embedding of a new task, with the latest preprocessing. Raises DataError."""
+    return Embedding(medium, name, compute_digest(folder, medium), text_column)
 
 
 @dataclass(frozen=True, slots=True)

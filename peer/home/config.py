@@ -10,7 +10,6 @@ releases.
 
 from __future__ import annotations
 
-import os
 import tomllib
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal
@@ -107,9 +106,7 @@ class PeerTable(toml.Table, frozen=True):
     tree_max_depth: Annotated[int, Meta(ge=1, description="refuse deeper boosted trees")] = 16
     default_privacy: Annotated[
         Literal["open", "sums"] | None,
-        Meta(
-            description="privacy mode of new tasks; CHINWAG_DEFAULT_PRIVACY and --privacy override it"
-        ),
+        Meta(description="privacy mode of new tasks; --privacy overrides it"),
     ] = None
     default_updates: Annotated[
         UpdatePolicy | None,
@@ -306,14 +303,9 @@ def load_default_privacy(home: Home) -> str | None:
     """Return the configured default for new tasks: "sums" (secure aggregation), "open" (plain
     averaging) or None if unset.
 
-    The environment overrides `config.toml`. Raises ConfigError.
+    Raises ConfigError.
     """
-    mode = os.environ.get("CHINWAG_DEFAULT_PRIVACY") or load_config(home).peer.default_privacy
-    if mode not in (None, "open", "sums"):
-        raise ConfigError(
-            f"CHINWAG_DEFAULT_PRIVACY is {mode!r}.", "set it to open or sums, or unset it"
-        )
-    return mode
+    return load_config(home).peer.default_privacy
 
 
 def save_config(home: Home, config: Config) -> None:

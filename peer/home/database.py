@@ -15,7 +15,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from .atomic_files import inherit_owner
+from .file_locks import LockBusy, acquire_file_lock
+from .file_locks import connect as connect
+from .migrations import apply_migrations
 
 DATABASE: Final = "state.db"
 LOCK: Final = "state.lock"
@@ -48,22 +50,6 @@ CREATE TABLE scores (id INTEGER PRIMARY KEY, task BLOB, at REAL, exchanges INTEG
 CREATE INDEX scores_of_task ON scores (task, id);
 """
 
-AUDIT_SCHEMA: Final = """
-CREATE TABLE IF NOT EXISTS sent (n INTEGER PRIMARY KEY, line TEXT, hash BLOB);
-CREATE TABLE IF NOT EXISTS sent_sums (n INTEGER PRIMARY KEY, line TEXT, hash BLOB);
-CREATE TABLE IF NOT EXISTS grants (n INTEGER PRIMARY KEY, task BLOB, text TEXT, signature BLOB);
-CREATE TABLE IF NOT EXISTS witnesses (peer BLOB, number INTEGER, hash BLOB, at REAL, name TEXT, PRIMARY KEY (peer, number));
-CREATE TABLE IF NOT EXISTS shown (
-    n INTEGER PRIMARY KEY, task BLOB, number INTEGER, starter BLOB, rows BLOB, company BLOB, roster BLOB, is_of_new INTEGER
-);
-CREATE TABLE IF NOT EXISTS heads (peer BLOB PRIMARY KEY, card BLOB);
-"""
-"""Tables for the audit log, grant history, audit checkpoints and secure aggregation contributions.
-
-Databases from the first release lack them, and that release ignores them. Except for `heads`, they
-are not in TABLES, because the record of past disclosures must survive a change of network or key. A
-task's newest grant is the one in force.
-"""
 
 TABLES: Final = (
     "own",
@@ -82,15 +68,6 @@ TABLES: Final = (
 WITH_ARRAYS: Final = ("states", "results", "prepared")
 
 DISK_FULL_ERRNOS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
-
-MIGRATIONS: Final = {
-    # Releases up to 0.2.0 did not record their members' versions. Each member counts as running
-    # 0.2.0 until it next connects.
-    "older-members": "INSERT OR IGNORE INTO own SELECT 'value/older-members/' || lower(hex(peer)), CAST('sums' AS BLOB) FROM records",
-}
-"""One-time migrations of databases written by earlier releases. They only add data, so downgrading
-remains possible.
-"""
 
 
 class StoreError(OSError):
@@ -142,18 +119,12 @@ def acquire_writer_lock(folder: Path) -> sqlite3.Connection:
     """Acquire the folder's writer lock, held until the returned connection closes or the process
     ends. Raises StoreBusy.
 
-    SQLite provides portable locking. The lock is on a separate empty database, because locking the
-    real one would block readers.
+    The lock is on a separate empty database, because locking the real one would block readers.
     """
-    lock = connect(folder / LOCK, wait_s=0)
     try:
-        lock.execute("BEGIN EXCLUSIVE")
-    except sqlite3.OperationalError as error:
-        lock.close()
-        if error.sqlite_errorcode != sqlite3.SQLITE_BUSY:
-            raise
+        return acquire_file_lock(folder / LOCK, wait_s=0)
+    except LockBusy:
         raise StoreBusy(folder, _pid(folder)) from None
-    return lock
 
 
 def _pid(folder: Path) -> int | None:
@@ -163,21 +134,6 @@ def _pid(folder: Path) -> int | None:
             return int(get_value(database, "pid", 0)) or None
     except sqlite3.Error:
         return None
-
-
-def connect(path: Path, wait_s: float = 30.0) -> sqlite3.Connection:
-    """Open a database, creating it with owner-only permissions if needed. `wait_s` is the timeout
-    for locks held by others.
-
-    An existing file is opened only through SQLite: POSIX locks belong to the process, so closing
-    another descriptor would release them.
-    """
-    try:
-        os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600))
-        inherit_owner(path, path.parent)  # SQLite gives its other files the same owner.
-    except FileExistsError:
-        pass
-    return sqlite3.connect(path, timeout=wait_s, isolation_level=None, check_same_thread=False)
 
 
 @contextmanager
@@ -219,17 +175,7 @@ def initialize_database(database: sqlite3.Connection, path: Path) -> None:
             database.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
             database.execute(f"PRAGMA application_id = {APPLICATION_ID}")
     with transaction(database):
-        for statement in AUDIT_SCHEMA.split(";"):
-            database.execute(statement)
-        _apply_migrations(database)
-
-
-def _apply_migrations(database: sqlite3.Connection) -> None:
-    """Run the migrations that this database has not had yet, within the caller's transaction."""
-    database.execute("CREATE TABLE IF NOT EXISTS migrations (name TEXT PRIMARY KEY)")
-    for name, statement in MIGRATIONS.items():
-        if database.execute("INSERT OR IGNORE INTO migrations VALUES (?)", (name,)).rowcount:
-            database.execute(statement)
+        apply_migrations(database)
 
 
 def check_format(database: sqlite3.Connection, path: Path) -> int:
@@ -250,8 +196,8 @@ def check_format(database: sqlite3.Connection, path: Path) -> int:
 
 
 def has_tables(database: sqlite3.Connection, *names: str) -> bool:
-    """Return True if all the named tables exist. A database opened for reading may come from an
-    older version.
+    """Return True if all the named tables exist. A database opened for reading may not have been
+    migrated yet.
     """
     existing = {
         name for (name,) in database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")

@@ -21,8 +21,9 @@ import msgspec
 
 from ..tabular.io.source_spec import Source
 from ..text.errors import ControlError, Exit
-from .atomic_files import make_private_file, make_private_folder, write_atomic
+from .atomic_files import make_private_folder, write_atomic
 from .dataset_mappings import SavedMapping
+from .file_locks import acquire_file_lock
 
 FILE: Final = "datasets.json"
 LOCK_FILE: Final = "datasets.lock"
@@ -39,6 +40,15 @@ LOCK_TIMEOUT_S: Final = 30.0
 """Seconds for which a writer waits for another one. No table is read while the lock is held, so
 waits are short.
 """
+
+
+class StoredEncoding(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The codec of a dataset's file, or None while it is ASCII, and the checksums of some cells by
+    which that file is recognized.
+    """
+
+    name: str | None = None
+    checksums: list[int] = []
 
 
 class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -64,6 +74,9 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
         The smallest row hashes, by which a copy of the rows is recognized under another name.
     kinds
         The column types that the owner has chosen in the page.
+    encoding
+        None until the owner of a dataset that release 0.15.0 has registered is known to need no
+        question about its encoding.
     withheld
         The columns that no later task or study reads, unless its own mapping names them.
     has_collected_withheld
@@ -91,6 +104,7 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
     parts: list[str] = []
     columns: list[str] = []
     sketch: list[int] = []
+    encoding: StoredEncoding | None = None
     mapping: SavedMapping = msgspec.field(default_factory=SavedMapping)
     split_by: str | None = None
     split_time: str | None = None
@@ -168,14 +182,7 @@ class DatasetRegistry:
         """
         try:
             make_private_folder(self._home)
-            lock_path = self._home / LOCK_FILE
-            make_private_file(lock_path)
-            # SQLite provides a lock that works on every platform and is released when its process
-            # is killed.
-            with closing(
-                sqlite3.connect(lock_path, timeout=LOCK_TIMEOUT_S, isolation_level=None)
-            ) as lock:
-                lock.execute("BEGIN EXCLUSIVE")
+            with closing(acquire_file_lock(self._home / LOCK_FILE, LOCK_TIMEOUT_S)):
                 datasets = self.load()
                 before = msgspec.json.encode(datasets)
                 yield datasets

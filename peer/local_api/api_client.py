@@ -23,6 +23,7 @@ from protocol.light_dataclasses import dataclass
 from ..text.errors import ControlError, Exit
 from ..text.user_messages import NO_PEER, restore_message
 from .loopback_http import MalformedMessage, encode_request, read_response
+from .outdated_daemon import describe_outdated_daemon, is_always_allowed, is_outdated
 
 API: Final = "/api/v1"
 
@@ -88,6 +89,8 @@ class Control:
     pid: int
     mark: str = ""
     home: Path | None = None
+    may_be_outdated: bool = False
+    """True unless control.json gives a version that is at least this code's."""
 
     @classmethod
     def of(cls, home: Path) -> Control:
@@ -105,6 +108,7 @@ class Control:
             token = fields["token"]
             pid = fields["pid"]
             mark = str(fields.get("mark", ""))
+            may_be_outdated = is_outdated(str(fields.get("version", "0.0.0")))
         except FileNotFoundError:
             raise make_not_running_error(home) from None
         except OSError as error:
@@ -127,7 +131,7 @@ class Control:
                 "chinwag start",
                 Exit.NOT_RUNNING,
             )
-        return cls(host, port, token, pid, mark, home)
+        return cls(host, port, token, pid, mark, home, may_be_outdated)
 
     @classmethod
     def find(cls, home: Path) -> Control | None:
@@ -147,6 +151,12 @@ class Control:
     ) -> dict[str, Any]:
         """POST `body` as JSON and return the JSON response. Raise ControlError on failure."""
         return self._call("POST", path, body or {}, timeout_s)
+
+    def _require_current_daemon(self) -> None:
+        """Raise ControlError if the daemon runs an older version than this code."""
+        notice = describe_outdated_daemon(self.get("/status").get("version"))
+        if notice is not None:
+            raise ControlError(notice, RESTART_COMMAND, Exit.VERSION)
 
     def is_answering(self) -> bool:
         """Return True if the daemon responds to a status request, even with an error."""
@@ -173,6 +183,8 @@ class Control:
     def _call(
         self, method: str, path: str, body: dict[str, Any] | None, timeout_s: float
     ) -> dict[str, Any]:
+        if self.may_be_outdated and not is_always_allowed(method, path):
+            self._require_current_daemon()
         request_line = f"{method} {API}{path} HTTP/1.1"
         with self._request(request_line, body, {}, timeout_s) as (status, response):
             raw = response.read(MAX_RESPONSE_BYTES + 1)

@@ -27,10 +27,6 @@ class Instruction(Struct, frozen=True):
         The number of completed rounds.
     devices, examples, metrics
         The summary of the last completed round.
-    takes_statistics
-        Whether an update may bring its running statistics in single precision.
-    has_older_participant
-        Whether a participant lacks the capability `precise-rounds`.
     candidate, best
         The names of these weights, if their round can become the best, and of the best weights.
     """
@@ -49,7 +45,5 @@ class Instruction(Struct, frozen=True):
     devices: int = 0
     examples: int = 0
     metrics: dict[str, float] = {}
-    takes_statistics: bool = False
-    has_older_participant: bool = False
     candidate: str | None = None
     best: str | None = None

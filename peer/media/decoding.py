@@ -6,7 +6,6 @@ These functions are part of the preprocessing. A change to their results needs a
 
 from __future__ import annotations
 
-import codecs
 import io
 import math
 import struct
@@ -23,6 +22,7 @@ import soundfile
 from numpy.typing import NDArray
 from PIL import ExifTags, Image
 
+from ..tabular.io.text_encodings import guess_encoding, sample_cells
 from ..text.install_advice import format_install_command
 from .deep_pictures import MIN_LEVELS, read_deep_values, scale_to_bytes
 from .encoder_files import PREPROCESSING_VERSIONS
@@ -320,27 +320,19 @@ def _resample(samples: Samples, source_rate: int, rate: int, slowdown: int = 1) 
 
 
 def decode_text(content: Content) -> str:
-    """Return the start of a text, or of a text file in UTF-8, UTF-16 or Windows-1252."""
+    """Return the start of a text, or of a text file in the encoding that it seems to have."""
     if isinstance(content, str):
         text = content.encode(errors="replace").decode()
     else:
         with open_example(content, "text") as file:
-            text = _decode_characters(file.read(4 * MAX_TEXT_CHARACTERS))
+            start = file.read(4 * MAX_TEXT_CHARACTERS)
+        encoding = guess_encoding(sample_cells([start]))
+        if encoding is None or (b"\0" in start and not encoding.startswith("utf-16")):
+            raise UnreadableError("is not a text file")
+        text = start.decode(encoding, errors="replace")
     if not text.strip():
         raise UnreadableError("is empty")
     return text.strip()[:MAX_TEXT_CHARACTERS]
-
-
-def _decode_characters(start: bytes) -> str:
-    if start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return start.decode("utf-16", errors="replace")
-    if b"\0" in start:
-        raise UnreadableError("is not a text file")
-    try:
-        # The incremental decoder tolerates a character that is cut off at the end.
-        return codecs.getincrementaldecoder("utf-8-sig")().decode(start)
-    except UnicodeDecodeError:
-        return start.decode("cp1252", errors="replace")
 
 
 def render_thumbnail(path: Path) -> bytes:

@@ -1,7 +1,7 @@
 """The headline of a task: what the device can do now, and what joining has changed.
 
 `chinwag status`, `watch`, `task list` and the web page all show this text. The commands word it
-themselves, because they also read older daemons, so this module imports no schema at run time.
+themselves, so this module imports no schema at run time.
 """
 
 from __future__ import annotations

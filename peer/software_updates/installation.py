@@ -12,7 +12,7 @@ import json
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import asdict, field
 from pathlib import Path
 from typing import Any, Final
@@ -31,7 +31,7 @@ LAUNCHED_VARIABLE: Final = "CHINWAG_LAUNCHED"
 """Environment variable that is set for a daemon under the launcher, to the launcher's revision."""
 
 LAUNCHER_REVISION: Final = "2"
-"""Launchers before 0.14 have revision 1, and count `DEVICE_FAULT_EXIT` as a crash."""
+"""An installed launcher of revision 1 counts `DEVICE_FAULT_EXIT` as a crash."""
 
 DEVICE_FAULT_EXIT: Final = 69
 """Exit code with which the daemon reports a fault of the device to the launcher
@@ -191,19 +191,18 @@ class Installation:
         """
         import sqlite3
 
+        from ..home.file_locks import LockBusy, acquire_file_lock
+
         file = self.path / f"{name}.lock"
-        with ExitStack() as stack:
-            try:
-                database = sqlite3.connect(file, timeout=wait_s, isolation_level=None)
-                stack.callback(database.close)
-                database.execute("BEGIN EXCLUSIVE")
-            except sqlite3.OperationalError as error:
-                if error.sqlite_errorcode != sqlite3.SQLITE_BUSY:
-                    problem = f"{file} cannot be written: {error}."
-                    raise UpdateError(problem, "chinwag doctor") from error
-                raise UpdateError(
-                    f"Another process is using the {name} in {self.path}.", "chinwag status"
-                ) from None
+        try:
+            lock = acquire_file_lock(file, wait_s)
+        except LockBusy:
+            raise UpdateError(
+                f"Another process is using the {name} in {self.path}.", "chinwag status"
+            ) from None
+        except (OSError, sqlite3.OperationalError) as error:
+            raise UpdateError(f"{file} cannot be written: {error}.", "chinwag doctor") from error
+        with closing(lock):
             yield
 
 

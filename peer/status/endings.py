@@ -18,6 +18,7 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.FORGOTTEN
             | WaitCause.CLOSED
             | WaitCause.EXPIRED
+            | WaitCause.NO_POLICY
             | WaitCause.DECLINED
             | WaitCause.FINISHED
             | WaitCause.TRAINED_ONCE
@@ -90,7 +91,6 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.NO_GOSSIP
             | WaitCause.GROUP_QUORUM
             | WaitCause.FEW_PEERS
-            | WaitCause.FROZEN
             | WaitCause.ALONE
             | WaitCause.FEW_SITES
         ):
@@ -103,8 +103,6 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.AFTER_RESTORE
             | WaitCause.FEW_ROWS
             | WaitCause.FEW_NEW_ROWS
-            | WaitCause.FEW_CHANGES
-            | WaitCause.FEW_FRESH_DEVICES
             | WaitCause.FEW_EXAMPLES
         ):
             return "there are enough new rows"
@@ -116,7 +114,6 @@ def describe_ending(cause: WaitCause) -> str | None:
             return "Chinwag is updated"
         case (
             WaitCause.NOISY_RUN_FAILED
-            | WaitCause.FORMAT
             | WaitCause.WEIGHTS_LOST
             | WaitCause.PARTY_LEFT
             | WaitCause.ANALYST_REVOKED
@@ -145,7 +142,6 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.GROUPS_FORMING
             | WaitCause.GROUPS_TRAINING
             | WaitCause.OTHER_SUMS
-            | WaitCause.NEXT_SUM
             | WaitCause.DOWNLOADING
             | WaitCause.CATCHING_UP
             | WaitCause.INITIAL_WEIGHTS

@@ -57,6 +57,7 @@ class WaitCause(StrEnum):
     FORGOTTEN = "forgotten"
     CLOSED = "closed"
     EXPIRED = "expired"
+    NO_POLICY = "no-policy"
     UNSUPPORTED = "unsupported"
     DECLINED = "declined"
     CONSENT = "consent"
@@ -66,7 +67,6 @@ class WaitCause(StrEnum):
     FEW_ROWS = "few-rows"
     OPEN_REVISION = "open-revision"
     FEW_PEERS = "few-peers"
-    FROZEN = "frozen"
 
     # Rows that this device has deleted are still in the model.
     REMOVAL = "removal"
@@ -107,12 +107,6 @@ class WaitCause(StrEnum):
     COHORT_FULL = "cohort-full"
     OTHER_SUMS = "other-sums"
     LEFT_OUT = "left-out"
-
-    # The task has the format of release 0.2.0.
-    FORMAT = "format"
-    FEW_CHANGES = "few-changes"
-    FEW_FRESH_DEVICES = "few-fresh-devices"
-    NEXT_SUM = "next-sum"
 
     # A custom model is trained in rounds.
     FINISHED = "finished"
@@ -195,9 +189,6 @@ BLOCKED_CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.TURN: "new-rows",
     WaitCause.NEW_ROWS: "new-rows",
     WaitCause.AFTER_RESTORE: "new-rows",
-    WaitCause.FEW_CHANGES: "new-rows",
-    WaitCause.FEW_FRESH_DEVICES: "new-rows",
-    WaitCause.FORMAT: "format",
 }
 """The causes that hold up an aggregate, each with the coarser keyword that a status gives as
 `blocked.cause`.
@@ -218,7 +209,6 @@ class RemedyKind(StrEnum):
     REVIEW = "review"
     ACCEPT = "accept"
     ACCEPT_IN_CLUSTER = "accept-in-cluster"
-    ACCEPT_AT_ONCE = "accept-at-once"
     APPROVE = "approve"
     START_WITHOUT = "start-without"
     START_DAEMON = "start-daemon"
@@ -233,6 +223,7 @@ class RemedyKind(StrEnum):
     REVISE_TO_OPEN = "revise-to-open"
     REVISE_TO_SECURE = "revise-to-secure"
     TRAIN_AGAIN = "train-again"
+    RENEW = "renew"
     TRAIN_AFRESH = "train-afresh"
     LOWER_MINIMUM = "lower-minimum"
     PROPOSE_CLASSES = "propose-classes"

@@ -74,7 +74,6 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.NO_FORWARDER: "this device can reach {devices} only through {others}, which {detail}",
     WaitCause.APPROVAL: (
         "comparing the next total with earlier ones could reveal data, so it needs approval on {devices}[, or {batch}]"
-        "[; update Chinwag on {others}, where the request cannot appear until then]"
     ),
     WaitCause.CORRECTIONS: "too few devices can contribute while {devices} must approve a small difference from rows released earlier",
     WaitCause.DISAGREEMENT: "the session cannot start, because the plan for it differs on {devices}[; no answer has come from {others}]",
@@ -132,6 +131,10 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.CLOSED: "its author has closed the task; a model that this device has stays usable"
     + _DELETED_ROWS,
     WaitCause.EXPIRED: "the task's end date has passed; the model stays usable" + _DELETED_ROWS,
+    WaitCause.NO_POLICY: (
+        "the task has ended, because it has no update policy. Its model stays usable. The rows that it holds stay in it, "
+        "even if they are deleted, until a revision that the owners accept replaces it"
+    ),
     WaitCause.UNSUPPORTED: NEEDS_UPDATE,
     WaitCause.DECLINED: "you declined this task; this device does not take part",
     WaitCause.CONSENT: "waiting for your consent; this device shares nothing",
@@ -145,7 +148,6 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
         "[. Gossip was refused or cannot run on {others}; the author can return to secure aggregation]"
     ),
     WaitCause.FEW_PEERS: "{done} of {total} peers are here: this device contributes nothing until there are enough",
-    WaitCause.FROZEN: "{done} of {total} peers are here: until there are more, the model stays as it is, including departed devices' data",
     WaitCause.REMOVAL: (
         "rows that were deleted or edited here are still in the model: fitting it afresh would lose the rows of "
         "{devices} (away)[, so it waits for up to {remaining} more][{if_suspended}, and so do any new rows here]; keep this device on"
@@ -222,10 +224,6 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.COHORT_FULL: "the task has reached its limit of {n_devices} contributing devices: this device only uses their model",
     WaitCause.OTHER_SUMS: "its rows go in as soon as the other groups of devices have also updated their sums",
     WaitCause.LEFT_OUT: "the task goes on without {devices}, which did not enter the planned session; the next attempt is in {remaining}",
-    WaitCause.FORMAT: "its rows were already used in a newer kind of task: update Chinwag on all devices and create this task again",
-    WaitCause.FEW_CHANGES: "the latest changes to its rows go in once {n_rows} or more rows have changed",
-    WaitCause.FEW_FRESH_DEVICES: "its {n_rows} rows go in with the next sum, which needs new rows on {n_devices} more of the devices",
-    WaitCause.NEXT_SUM: "its {n_rows} rows go in with the next sum[, for which {others} must answer]",
     WaitCause.FINISHED: "{detail}",
     WaitCause.NO_SCRIPT: "no training script is running on this device; start yours to take part",
     WaitCause.FEW_EXAMPLES: "the task needs {n_rows} examples on a device, so this one only receives the model",
@@ -303,7 +301,6 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
     RemedyKind.ACCEPT_IN_CLUSTER: Instruction(
         "chinwag task accept {reference} --cluster {cluster}", "answer the request under Sharing"
     ),
-    RemedyKind.ACCEPT_AT_ONCE: Instruction("chinwag task accept {reference} --at-once"),
     RemedyKind.APPROVE: Instruction(
         "chinwag approve {reference}", "answer the request under Sharing"
     ),
@@ -341,6 +338,7 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
     RemedyKind.TRAIN_AGAIN: Instruction(
         "chinwag task revise {reference}", "choose “Revise” under Sharing"
     ),
+    RemedyKind.RENEW: Instruction("chinwag task revise {reference} --updates batched"),
     RemedyKind.TRAIN_AFRESH: Instruction(
         "chinwag task start {reference}", "choose “Train afresh” on Home"
     ),

@@ -4,12 +4,10 @@ overrides.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from protocol.cards.tasks import DEFAULT_MAX_ROWS
 from protocol.model_registry import KINDS
 
 from ..text.user_messages import add_hint
@@ -21,12 +19,6 @@ ENCODING_FIELDS: Final = ("is_category", "source", "texts", "is_other", "part")
 MAX_NULLABLE_COLUMNS: Final = 32
 """Up to this many features, missing values are allowed by default, since other devices may have
 them. This quadruples the statistics.
-"""
-
-
-ROW_HEADROOM: Final = 8
-"""With secure aggregation, the row limit allows for at least this multiple of the author's row
-count.
 """
 
 
@@ -76,61 +68,3 @@ def warn_of_lost_gaps(fields: CardFields, profile: DataReport) -> list[str]:
         "file has some. Other rows with blanks are then left out."
     )
     return [add_hint(statement, "To allow them everywhere, add --gaps.")]
-
-
-def with_secure_aggregation(
-    card: Mapping[str, Any], profile: DataReport, ranges: Mapping[str, tuple[float, float]]
-) -> dict[str, Any]:
-    """Return a copy of the task definition `card` with secure aggregation enabled.
-
-    The copy has the value ranges and row limit that fixed-point encoding needs. Columns that
-    `ranges` does not cover get their observed range, widened to round numbers to hide the exact
-    extremes.
-    """
-    observed = {
-        c.name: coarsen_range(c.low, c.high)
-        for c in profile.columns
-        if c.low is not None and c.high is not None
-    }
-    known = {
-        name: dict(zip(("low", "high"), span, strict=True))
-        for name, span in (observed | dict(ranges)).items()
-    }
-    columns = [
-        column if column.get("source") else column | known.get(column["name"], {})
-        for column in card["columns"]
-    ]
-    is_number = KINDS[card["model"]].does == "estimates"
-    target = card["target"] | (known[card["target"]["name"]] if is_number else {})
-    thresholds = dict(card["thresholds"])
-    if "max_rows" not in thresholds and ROW_HEADROOM * profile.rows > DEFAULT_MAX_ROWS:
-        thresholds["max_rows"] = 1 << (ROW_HEADROOM * profile.rows - 1).bit_length()
-    return {
-        **card,
-        "privacy": "sums",
-        "columns": columns,
-        "target": target,
-        "thresholds": thresholds,
-    }
-
-
-def coarsen_range(low: float, high: float) -> tuple[float, float]:
-    """Widen a range to include 0 and hide the exact extremes. Each bound becomes 0, or 1, 2 or 5
-    times a power of ten.
-    """
-    above = _round_up(high)
-    below = _round_up(-low)
-    return (-below if below else 0.0), above if above or below else 1.0
-
-
-def _round_up(size: float) -> float:
-    """Round up to 1, 2 or 5 times a power of ten. Return 0 for non-positive values."""
-    if size <= 0.0:
-        return 0.0
-    first = math.floor(math.log10(size))
-    return next(
-        bound
-        for power in (first, first + 1)
-        for digit in (1, 2, 5)
-        if (bound := float(f"{digit}e{power}")) >= size
-    )

@@ -14,7 +14,6 @@ from typing import Any, Final
 
 from protocol.cards.task_record import list_derived_names
 from protocol.cards.tasks import MAX_CLASSES, Task
-from protocol.model_registry import KINDS
 
 from ..expressions.task_definitions import list_leaking_columns
 from ..learning.encoded_dataset import Rows
@@ -34,7 +33,7 @@ from .mapping.column_mapping import ColumnMismatch, locate_columns, resolve_task
 from .mapping.column_request import request_task_columns
 from .mapping.target_columns import find_first_target_task
 from .mapping.unit_conversion import UnitMismatch
-from .new_task_request import propose_card, warn_of_lost_gaps, with_secure_aggregation
+from .new_task_request import propose_card, warn_of_lost_gaps
 from .profiling.column_inference import infer_definitions
 from .profiling.dataset_profile import DataReport, derive_card_fields, profile_source
 from .profiling.ignored_columns import describe_ignored_columns
@@ -78,11 +77,10 @@ def inspect_source(
     has saved, and `define` and `where` the texts of the task's definitions. The proposed task lacks
     the `withheld` columns.
 
-    In the result, `card` is the proposed task, or None with the reason in `obstacle`. `private` is
-    its secure aggregation variant, if the model supports that. `unfit` lists the `tasks` whose
-    columns the file lacks, `choices` the decisions the user can override, `layout_choices` the
-    proposed header and reshaping options, and `remarks` all other notes. `left_out` repeats the
-    remarks on unused columns.
+    In the result, `card` is the proposed task, or None with the reason in `obstacle`.
+    `unfit` lists the `tasks` whose columns the file lacks, `choices` the decisions the user can
+    override, `layout_choices` the proposed header and reshaping options, and `remarks` all other
+    notes. `left_out` repeats the remarks on unused columns.
     """
     table = read_table(source)
     chosen = target if target in table.names or require_target else guess_target(table)
@@ -104,10 +102,6 @@ def inspect_source(
             profile = replace(profile, notes=(*profile.notes, *warn_of_lost_gaps(fields, profile)))
     except DataError as error:
         obstacle = error.sentence
-    if card and KINDS[card["model"]].is_summed:
-        private = with_secure_aggregation({"thresholds": {}} | card, profile, {})
-    else:
-        private = None
     used_columns = (
         {column.get("source") or column["name"] for column in card["columns"]} if card else set()
     )
@@ -153,11 +147,7 @@ def inspect_source(
             for column in _list_tree_columns(profile, card["model"])
             if column["source"] not in withheld
         ]
-    return (
-        asdict(profile)
-        | about
-        | {"card": card, "private": private, "obstacle": obstacle, "unfit": unfit}
-    )
+    return asdict(profile) | about | {"card": card, "obstacle": obstacle, "unfit": unfit}
 
 
 def _read_first_rows(source: str) -> list[list[str]]:

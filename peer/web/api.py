@@ -295,7 +295,7 @@ class Api:
         check_task_supported(summary)
         task_lifecycle.reject_revised(request, summary)
         if params.proposal is not None:
-            task_lifecycle.require_extensible(self._daemon, summary)
+            task_lifecycle.require_extensible(summary)
         plan = await plan_acceptance(self._daemon, task, params)
         report = await apply_acceptance(self._daemon, plan)
         accepted = {"id": self._daemon.node.lineage.find_newest(task).hex()}

@@ -22,6 +22,7 @@ from typing import Any
 
 import uvicorn
 
+from .. import __version__
 from ..background_loops import start_loop
 from ..home.atomic_files import write_atomic
 from ..home.config import DEFAULT_PAGE_PORT
@@ -174,10 +175,8 @@ class WebServer:
             log.warning("phones cannot open the page: %s", error.sentence)
         write_atomic(self._path.with_name("token"), self.token.encode())
         mark = {"mark": os.environ[LAUNCH_ID_VARIABLE]} if LAUNCH_ID_VARIABLE in os.environ else {}
-        write_atomic(
-            self._path,
-            json.dumps({"url": self.url, "token": self.token, "pid": os.getpid()} | mark).encode(),
-        )
+        fields = {"url": self.url, "token": self.token, "pid": os.getpid(), "version": __version__}
+        write_atomic(self._path, json.dumps(fields | mark).encode())
 
     async def stop(self) -> None:
         """Remove control.json and stop serving, giving open requests `SHUTDOWN_GRACE_S` seconds to

@@ -25,6 +25,7 @@ from ..home.dataset_mappings import SavedMapping, list_recodes, remember_mapping
 from ..home.datasets import (
     Dataset,
     DatasetRegistry,
+    StoredEncoding,
     find_by_reference,
     find_by_source,
     identify_location,
@@ -33,14 +34,16 @@ from ..home.datasets import (
 )
 from ..home.withheld_columns import apply_dataset_entries
 from ..learning.errors import DataError
-from ..tabular.io.file_validation import source_id, source_label
+from ..tabular.io.file_validation import LEGACY_ENCODING, source_id, source_label
 from ..tabular.io.source_spec import Source
 from ..tabular.io.table import Table, process_table
 from ..text.errors import ControlError
+from ..text.user_messages import get_cause
 from .live_logs import limit_to_newest_part
 from .remembered_headers import restore_header
 from .repeated_rows import RowHashes, hash_rows, load_row_hashes, remember_row_hashes
 from .requests import DatasetAdded
+from .stored_encodings import restore_encoding
 
 SKETCH_SIZE: Final = 128
 """Number of row hashes in the registry. They stand in for a file that was never hashed in full and
@@ -71,6 +74,7 @@ class Inspection:
     columns: list[str]
     hashes: RowHashes
     rows: int | None
+    encoding_notes: tuple[str, ...] = ()
 
 
 def register_sources(home: Path, sources: Sequence[str], *, adopt_layout: bool = False) -> None:
@@ -108,6 +112,7 @@ def register_source(
             if adopt_layout:
                 dataset.source = source
             _update(home, datasets, dataset, inspection, repeated)
+        restore_encoding(home, dataset, Source.parse(source))
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
     return dataset
@@ -206,7 +211,7 @@ def add_dataset(
         )
         raise DataError(f"{name[:MAX_NAME_CHARS]!r} cannot be the name of a dataset.", advice)
     inspection = inspect_file(home, source, count_rows=True, dataset_name=name if replace else None)
-    notes: list[str] = []
+    notes = list(inspection.encoding_notes)
     try:
         repeated = _find_repeated(home, inspection)
         with DatasetRegistry(home).edit() as datasets:
@@ -234,6 +239,7 @@ def add_dataset(
             dataset.is_kept = True
             _update(home, datasets, dataset, inspection, repeated)
             _remember_entries(dataset, mapping)
+        restore_encoding(home, dataset, Source.parse(source))
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
     return DatasetAdded(
@@ -294,6 +300,7 @@ def inspect_file(
             list(table.names),
             hashes,
             len(values) if count_rows else None,
+            tuple(note for note in table.notes if get_cause(note) == LEGACY_ENCODING),
         )
 
     return process_table(restore_header(home, source, dataset_name), scan)
@@ -358,11 +365,16 @@ def _find_or_create(
             dataset.name = _choose_name(datasets, inspection.source)
             dataset.source = inspection.source
             dataset.is_removed = False
+            dataset.encoding = StoredEncoding()
         return dataset
     is_id_taken = any(other.id == inspection.origin for other in datasets)
     key = secrets.token_hex(8) if is_id_taken else inspection.origin
     dataset = Dataset(
-        id=key, name=_choose_name(datasets, inspection.source), source=inspection.source, budget=key
+        id=key,
+        name=_choose_name(datasets, inspection.source),
+        source=inspection.source,
+        budget=key,
+        encoding=StoredEncoding(),
     )
     for other in reversed(datasets):
         if inspection.origin in other.origins or other.id in repeated:
@@ -467,6 +479,7 @@ def _repoint(
         location for location in former if location != identify_location(inspection.source)
     ]
     dataset.parts = []
+    dataset.encoding = StoredEncoding()
     return [f"{label} lacks {', '.join(missing)}, which the previous file had."] if missing else []
 
 

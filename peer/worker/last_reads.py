@@ -178,6 +178,7 @@ def _hash_settings(settings: ReadSettings) -> str:
     source = Source.parse(settings["source"])
     layout = dict(source.layout)
     layout.pop("names", None)  # The remembered header comes and goes with the state of the file.
+    layout.pop("encoding", None)  # So does the stored encoding, which selects no rows.
     chosen = [
         source.location,
         source.part,

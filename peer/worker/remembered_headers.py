@@ -1,5 +1,5 @@
-"""The reuse of a dataset's accepted header for files that have lost it, such as a log that was
-truncated in place.
+"""The reuse of a dataset's accepted encoding, and of its header for files that have lost it, such
+as a log that was truncated in place.
 """
 
 from __future__ import annotations
@@ -15,31 +15,34 @@ from ..learning.errors import DataError
 from ..tabular.io.source_spec import Source
 from ..tabular.io.table import MissingHeader, read_table
 from ..text.errors import ControlError
+from .stored_encodings import restore_encoding
 
 
 def restore_header(home: Path | str | None, source: str, dataset_name: str | None = None) -> str:
-    """Return `source` with the column names that its dataset last had, if one of its files has no
-    header. Otherwise return it unchanged.
+    """Return `source` with the encoding of its dataset, and with the column names that the dataset
+    last had if one of its files has no header. Raises DataError.
 
-    The names become an option of the source, so that a snapshot of the files can be read again
-    without the registry. Pass `dataset_name` if the dataset is about to be pointed at `source`, and
-    therefore does not read it yet.
+    Both become options of the source, so that a snapshot of the files can be read again without the
+    registry. Pass `dataset_name` if the dataset is about to be pointed at `source`, and therefore
+    does not read it yet.
     """
     parsed = Source.parse(source)
-    # The registry holds the columns of a pivoted table, not those of its file.
-    if (
-        home is None
-        or "header" in parsed.layout
-        or "pivot" in parsed.layout
-        or not _lacks_header(parsed)
-    ):
+    if home is None:
         return source
     registry = DatasetRegistry(Path(home))
     try:
-        dataset = registry.find(source) if dataset_name is None else registry.get(dataset_name)
+        dataset = registry.find(source)
+        if dataset is not None:
+            parsed = restore_encoding(Path(home), dataset, parsed)
+        if dataset_name is not None:
+            dataset = registry.get(dataset_name)
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
-    if dataset is None or not dataset.columns:
+    if parsed != Source.parse(source):
+        source = str(parsed)
+    # The registry holds the columns of a pivoted table, not those of its file.
+    has_own_names = "header" in parsed.layout or "pivot" in parsed.layout
+    if dataset is None or not dataset.columns or has_own_names or not _lacks_header(parsed):
         return source
     names = io.StringIO()
     csv.writer(names, lineterminator="").writerow(dataset.columns)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, assert_never
@@ -110,19 +110,6 @@ def run_study_job(job: StudyJob, study: bytes, arrays: Arrays, home: str) -> Job
             return {}, JobDone()
         case _:
             assert_never(job)
-
-
-def run_job(
-    name: str, study: bytes, settings: Mapping[str, Any], arrays: Arrays
-) -> tuple[Arrays, Mapping[str, Any]]:
-    """Run "studies.check" or "studies.read" for a script that names the job as release 0.6 did."""
-    file = StudyFile(settings["source"], settings["map"])
-    jobs: dict[str, StudyJob] = {
-        "studies.check": RegisterStudyFile(settings["card"], study, file),
-        "studies.read": ReadStudyRows(settings["card"], file),
-    }
-    outputs, result = run_study_job(jobs[name], study, arrays, settings["home"])
-    return outputs, result.to_json()
 
 
 def _locate_copies(home: str, study: bytes) -> Path:

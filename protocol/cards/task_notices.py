@@ -4,7 +4,7 @@ proposing new classes (SPEC 12.1).
 Each member has at most one notice per task, and a higher sequence number replaces it. Notices can
 therefore arrive in any order, any number of times and through any member.
 
-Notices are separate from the card, so that open cards stay readable for release 0.1.0.
+Notices are separate from the card, so that a task keeps its id when they change.
 """
 
 from __future__ import annotations

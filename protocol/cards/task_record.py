@@ -127,7 +127,7 @@ class TaskRecord(Structure):
         `model` when a `Task` is constructed.
     has_adaptive_clipping : bool, optional
         Whether the clipping norms of a task with an `epsilon` follow the noisy estimates
-        (SPEC 16.1.4). Otherwise they are fixed, as in release 0.8.0.
+        (SPEC 16.1.4). Otherwise they are fixed.
     """
 
     name: str = wire(Text(64))
@@ -252,6 +252,13 @@ class TaskRecord(Structure):
         dataset's ledger.
         """
         return self.updates is not None
+
+    @property
+    def lacks_update_policy(self) -> bool:
+        """True for a secure task that names no update policy. With a built-in model, it has ended
+        (SPEC 10.5.2).
+        """
+        return self.has_private_sums and self.updates is None
 
     @property
     def hides_device_totals(self) -> bool:

@@ -89,7 +89,7 @@ def accepts_sample_weights(task: TaskRecord) -> bool:
     """Return True if devices may weight their training rows.
 
     Differential privacy rules this out, because it bounds each row's influence. So does secure
-    aggregation in the format of version 0.2.0, whose fixed-point precision assumes a weight of 1.
+    aggregation without an update policy, whose fixed-point precision assumes a weight of 1.
     """
     if task.has_private_sums and not task.uses_ledger:
         return False

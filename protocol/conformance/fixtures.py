@@ -116,10 +116,6 @@ class Kit:
     """
     move: Callable[[str, int], None] | None = None
     """Callback that restarts the target at another host and port, if the kit has started it."""
-    secagg_task: tuple[Task, bytes] | None = None
-    """The task shared by most secure aggregation cases and its id, once the owner has accepted
-    it.
-    """
     founder: Identity = field(init=False)
     target: Identity = field(init=False)
     task: Task = field(init=False)

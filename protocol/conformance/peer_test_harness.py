@@ -15,6 +15,7 @@ from types import UnionType
 from typing import Any, Final, Protocol, TypeVar
 
 from protocol.backward_compat import LATER_CARDS
+from protocol.capabilities import add_families
 from protocol.cards.task_notices import Notices
 from protocol.device_counts import DeviceHashes
 from protocol.forwarding.messages import Neighbours
@@ -185,9 +186,10 @@ class Trial:
         """Connect to the tested peer as `identity` (by default, any simulated member), complete the
         handshake and return the connection.
 
-        `needs` lists the optional protocol features that the test requires. Raises Unimplemented if
-        the tested peer lacks one.
+        `needs` lists the optional protocol features that the test requires, each of which stands
+        for its family. Raises Unimplemented if the tested peer lacks one.
         """
+        needs = add_families(needs)
         wire = self.dial(identity or self.borrow_member())
         if missing := set(needs) - set(unpack_capabilities(wire.expect(Hello).capabilities)):
             raise Unimplemented(f"the target does not advertise {' and '.join(sorted(missing))}")

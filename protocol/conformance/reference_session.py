@@ -4,6 +4,7 @@ and 20.1).
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from fractions import Fraction
 from typing import Final
 
@@ -29,15 +30,33 @@ def encode_first_input(task: Task, table: Table, *, has_single_words: bool) -> F
     """
     words = [0] * _count_moments(task)
     words[0] = int(has_single_words)
-    for value in compute_power_sums(task, table):
+    return np.array(words + encode_wide(compute_power_sums(task, table)), dtype=np.int64)
+
+
+def encode_row_count(task: Task, n_rows: int) -> FixedPointVector:
+    """Return a member's input to step 0 of a task in which every column has a range."""
+    words = [0] * _count_moments(task)
+    if task.carries_totals:
+        words[0] = 1  # The member supports single words.
+    return np.array(words + encode_wide([Fraction(n_rows)]), dtype=np.int64)
+
+
+def encode_wide(values: Iterable[Fraction]) -> list[int]:
+    """Return the words of wide values (SPEC 11.2.1)."""
+    words = []
+    for value in values:
         words += _split_digits(round(value / WIDE_UNIT), WIDE_DIGITS)
-    return np.array(words, dtype=np.int64)
+    return words
+
+
+def decode_wide(words: FixedPointVector) -> list[Fraction]:
+    wide_values = words.reshape(-1, WIDE_DIGITS)
+    return [_join_digits(digits) * WIDE_UNIT for digits in wide_values.tolist()]
 
 
 def decode_power_sums(task: Task, words: FixedPointVector) -> list[Fraction]:
     """Return the wide values in an input or total of step 0."""
-    wide_values = words[_count_moments(task) :].reshape(-1, WIDE_DIGITS)
-    return [_join_digits(digits) * WIDE_UNIT for digits in wide_values.tolist()]
+    return decode_wide(words[_count_moments(task) :])
 
 
 def select_summed(statistics: Arrays) -> dict[str, Floats]:
@@ -64,7 +83,7 @@ def decode_second_input(words: FixedPointVector, fractional_bits: int | None) ->
 
 
 def _count_moments(task: Task) -> int:
-    return 3 * (len(task.columns) + 1)
+    return 3 * (len(task.columns) + 1) if task.carries_totals else 0
 
 
 def _split_digits(number: int, count: int) -> list[int]:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import html
 import json
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
-from xml.sax.saxutils import quoteattr
+from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from .case import PROFILES, Case, Level, Role
 from .cases import cases as list_cases
@@ -20,6 +20,13 @@ if TYPE_CHECKING:
 
 NOT_XML: Final = re.compile("\x1b\\[[0-9;]*m|[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 """A terminal's colour codes, and the characters that XML 1.0 forbids even as references."""
+
+JUNIT_TAGS: Final = {
+    Behaviour.FAILED: "failure",
+    Behaviour.ERROR: "error",
+    Behaviour.INCONCLUSIVE: "error",
+    Behaviour.UNIMPLEMENTED: "skipped",
+}
 
 
 def list_time_zones(outcomes: Sequence[CaseOutcome]) -> list[str]:
@@ -99,36 +106,27 @@ def case_to_dict(case: Case) -> dict[str, Any]:
 
 def format_junit(outcomes: Sequence[CaseOutcome], target: str) -> str:
     """Format outcomes as JUnit XML with one test suite per profile."""
-    suites = []
-    for profile in dict.fromkeys(o.case.profile for o in outcomes):
-        of_profile = [o for o in outcomes if o.case.profile == profile]
-        failed = sum(outcome.behaviour is Behaviour.FAILED for outcome in of_profile)
-        skipped = sum(outcome.behaviour is Behaviour.UNIMPLEMENTED for outcome in of_profile)
-        lines = [_testcase(o, target) for o in of_profile]
-        errors = sum(o.behaviour in (Behaviour.ERROR, Behaviour.INCONCLUSIVE) for o in of_profile)
-        head = f'<testsuite name="{profile}" tests="{len(of_profile)}" failures="{failed}" skipped="{skipped}" errors="{errors}">'
+    root = Element("testsuites")
+    for profile in dict.fromkeys(outcome.case.profile for outcome in outcomes):
+        of_profile = [outcome for outcome in outcomes if outcome.case.profile == profile]
+        tags = Counter(JUNIT_TAGS.get(outcome.behaviour) for outcome in of_profile)
+        suite = SubElement(root, "testsuite", name=profile, tests=str(len(of_profile)))
+        suite.set("failures", str(tags["failure"]))
+        suite.set("skipped", str(tags["skipped"]))
+        suite.set("errors", str(tags["error"]))
         if zones := ", ".join(list_time_zones(of_profile)):
-            head += (
-                f'<properties><property name="time_zone" value={quoteattr(zones)}/></properties>'
-            )
-        suites.append("\n".join([head, *lines, "</testsuite>"]))
-    document = (
-        '<?xml version="1.0" encoding="UTF-8"?>\n<testsuites>\n'
-        + "\n".join(suites)
-        + "\n</testsuites>\n"
-    )
+            SubElement(SubElement(suite, "properties"), "property", name="time_zone", value=zones)
+        suite.extend(_build_testcase(outcome, target) for outcome in of_profile)
+    indent(root)
+    document = f'<?xml version="1.0" encoding="UTF-8"?>\n{tostring(root, "unicode")}\n'
     return NOT_XML.sub("", document)
 
 
-def _testcase(outcome: CaseOutcome, target: str) -> str:
-    name = quoteattr(f"{outcome.case.id} {outcome.case.name}")
-    head = f'<testcase classname={quoteattr(target)} name={name} time="{outcome.seconds:.3f}"'
-    message = quoteattr(f"{outcome.says} ({outcome.ending.value})")
-    match outcome.behaviour:
-        case Behaviour.FAILED:
-            return f"{head}><failure message={message}>{html.escape(outcome.case.requirement)}</failure></testcase>"
-        case Behaviour.ERROR | Behaviour.INCONCLUSIVE:
-            return f"{head}><error message={message}/></testcase>"
-        case Behaviour.UNIMPLEMENTED:
-            return f"{head}><skipped message={message}/></testcase>"
-    return head + "/>"
+def _build_testcase(outcome: CaseOutcome, target: str) -> Element:
+    name = f"{outcome.case.id} {outcome.case.name}"
+    testcase = Element("testcase", classname=target, name=name, time=f"{outcome.seconds:.3f}")
+    if tag := JUNIT_TAGS.get(outcome.behaviour):
+        detail = SubElement(testcase, tag, message=f"{outcome.says} ({outcome.ending.value})")
+        if outcome.behaviour is Behaviour.FAILED:
+            detail.text = outcome.case.requirement
+    return testcase

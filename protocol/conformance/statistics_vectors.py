@@ -22,7 +22,7 @@ from protocol.secagg.masking import FixedPointVector
 from protocol.signed_envelopes import card_id
 from protocol.tensors import Arrays
 
-from .cases.secagg.release_ledger import sign_statement
+from .cases.secagg.cohort_fixtures import sign_statement
 from .fixtures import Kit
 from .reference_session import decode_power_sums, encode_first_input, encode_second_input
 from .reference_statistics import (

@@ -98,7 +98,7 @@ ABOUT: Final[Mapping[str, str]] = {
     "and `up`, and `p_up`, the probability of the second. SPEC 5.3.7.",
     "cards.json": "Cards: `kind`, `card`, `id`, `signer` (a peer id), `body`; or `wrong`, and then it must be refused, or `ignored`, and "
     "then it is wrong too, but no fault of who brings it (SPEC 2.5.6). Those with `later` are not of the first form, for what is named "
-    "there: they are kept, and told to whoever names `later-cards`. SPEC 2, 6.4 to 6.6, 6.8, 7.1.",
+    "there: they are kept and forwarded. SPEC 2, 6.4 to 6.6, 6.8, 7.1.",
     "revocations.json": "Sets of revocations: `root`, `cards` in any order, `kept` (ids), `digest`. SPEC 6.6.",
     "identity.json": "Keys, ids and certificates of one network, a record, and an invite with its link. SPEC 6.1 to 6.5.",
     "exchanges.json": "One exchange, as both sides have it: `held` are their states before it, in f64; `steps` are what each says, and "

@@ -82,8 +82,8 @@ class ExchangeHeader(Structure):
     trained. `exchanges` counts its exchanges since its last update, and `concurrent` those in
     progress that are as fast as this one. `resets` counts the resets of the control variates.
 
-    `age` is 0 until the last update has been exchanged, and then its age in rounds. It is sent only
-    to peers with the capability `paced-gossip`.
+    `age` is 0 until the last update has been exchanged, and then its age in rounds. A missing age
+    counts as 0.
     """
 
     reference: bytes = wire(DIGEST)

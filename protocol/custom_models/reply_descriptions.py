@@ -72,8 +72,7 @@ class Description(msgspec.Struct, frozen=True, array_like=True):
     def encode(self) -> bytes:
         if self.open_metrics:
             return msgspec.json.encode(self)
-        # Release 0.4 sums only replies whose descriptions are identical, and its own have three
-        # items.
+        # Only replies with identical descriptions are summed, so the default is never written.
         return msgspec.json.encode([self.tensors, self.metrics, self.weight])
 
     @property

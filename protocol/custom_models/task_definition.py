@@ -214,11 +214,6 @@ class CustomTask(Structure):
                 f"8-bit sums are too coarse for more than {MAX_8_BIT_ROSTER} devices; use bits=16"
             )
 
-    @property
-    def needs_control_variates_capability(self) -> bool:
-        """True if only peers with the capability `control-variates` can decode this card."""
-        return self.training.control_variates is not None or self.training.bits == 8
-
     def _check_protocol(self) -> None:
         settings, is_synchronous = self.training, self.protocol == "synchronous"
         if (self.protocol == APP) != (self.app is not None):

@@ -15,5 +15,4 @@ performs I/O.
     planner.py           the search for an aggregate that the check will accept
     absence_planner.py   the planning of carried totals and of waits for absent devices
     log_progress.py      the evidence that a dataset is a log, whose owner need not be asked
-    legacy_policy.py     the policy of task cards from release 0.2.0
 """

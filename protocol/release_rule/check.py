@@ -142,11 +142,11 @@ def _check_version(plan: Plan, version: Version, terms: Terms, history: History)
             "the version would be started in the name of another scope",
         )
     else:
-        # Release 0.2.0 did not record who was fresh, so only the exact sum that it has already
-        # revealed is known to be safe.
+        # A task without an update policy has not recorded who was fresh, so only the exact sum that
+        # it has already revealed is known to be safe.
         _require(
             protected == members and version.quorum >= terms.quorum,
-            "a sum of release 0.2.0 would be changed",
+            "a sum from before the ledger would be changed",
         )
 
     if terms.sums_subsets:

@@ -1,7 +1,5 @@
 """The update policies, which say what members may work out by comparing aggregates. Each policy is
 declared once, here.
-
-The policy of task cards from release 0.2.0 has conditions of its own, and is in `legacy_policy.py`.
 """
 
 from __future__ import annotations

@@ -67,8 +67,6 @@ class Status(StrEnum):
     PAUSED = "paused"
     FROZEN = "frozen"  # The task has ended, or the study is between two refreshes.
     LEFT = "left"
-    # The task follows the policy of release 0.2.0, so it makes no offer. This status is never sent.
-    UNPLANNED = "unplanned"
 
 
 def get_owner(input_: Input) -> PeerId:
@@ -167,7 +165,7 @@ class Offer(Structure):
     """
 
     scope: bytes = wire(DIGEST)
-    status: Status = wire(Choice(tuple(status for status in Status if status != Status.UNPLANNED)))
+    status: Status = wire(Choice(tuple(Status)))
     number: int = wire(UInt(0, MAX_NUMBER))
     members: tuple[PeerId, ...] = wire(Many(PEER, MAX_MEMBERS))
     is_current: bool | None = optional(Bool())

@@ -188,7 +188,7 @@ class WaiverGraph:
         }
 
     def may_abandon(self, input_: Input) -> bool:
-        """Return False if the dataset was summed under release 0.2.0, whose policy cannot give up a
+        """Return False if the dataset was summed without an update policy, which cannot give up a
         device.
         """
         return all(version.cohort is None for version in self.get_versions(input_))

@@ -143,7 +143,7 @@ class AbsenceTerms:
     Attributes
     ----------
     attendance
-        This device's part of its offer, or None if the offer must stay readable for release 0.3.0.
+        This device's part of its offer, or None if the task carries no total and is not waiting.
     carries_totals
         True if the model is fitted from one carried total.
     is_waiting, is_wait_over

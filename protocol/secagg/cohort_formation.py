@@ -13,9 +13,8 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from ..exchange import SendMessage, Subject
 from ..membership.identity import PeerId
 from ..messages import Entry
-from ..release_rule.legacy_policy import LEGACY
 from . import masking
-from .cohort import Cohort, ParticipantState, ReleaseBasis
+from .cohort import Cohort, ParticipantState
 from .groups import ROOT_GROUP, are_in_group
 from .input_collection import MaskedInputCollector
 from .session_state import (
@@ -76,16 +75,9 @@ class CohortFormation:
         if state.collector is not None and state.is_running:
             return state.collector.deadline
         participant = state.participant
-        if participant.needs_permit:
-            is_wanted = participant.permit is not None
-        else:
-            is_wanted = participant.is_owed or state.is_restart_requested
-        if not is_wanted or len(participant.members) < participant.least:
+        if participant.permit is None or len(participant.members) < participant.least:
             return None
         if state.joined is not None and state.is_waiting:
-            is_complete = len(state.entries[state.joined.roster]) == len(participant.members)
-            if is_complete and not participant.needs_permit:
-                return None
             return state.joined.sent_at + RESEND_S
         return state.since + min(
             START_DELAY_S * (1 + participant.members.index(self._me)) * 2.0**state.tries,
@@ -124,7 +116,7 @@ class CohortFormation:
         public key to the other participants.
         """
         private_key = X25519PrivateKey.from_private_bytes(self._random_bytes(32))
-        state.joined, state.is_restart_requested = JoinedCohort(cohort, private_key, now), False
+        state.joined = JoinedCohort(cohort, private_key, now)
         state.entries.setdefault(cohort, {})
         upcoming = state.list_upcoming_cohorts(task)
         return [
@@ -141,9 +133,6 @@ class CohortFormation:
             starter=cohort.starter,
             members=cohort.members,
             key=state.joined.private_key.public_key().public_bytes_raw(),
-            last=participant.last,
-            at_once=participant.at_once or None,
-            is_again=participant.is_again or None,
             group=cohort.group or None,
             permit=participant.permit,
         )
@@ -164,18 +153,12 @@ class CohortFormation:
         return [SendMessage(link, entry, Subject(task, "entry")) for link in links]
 
     def readvertise_if_changed(self, task: bytes, state: TaskState, now: float) -> list[Effect]:
-        """Resend this peer's join message for a pending secure aggregation session if its data
-        status or privacy settings are out of date.
-        """
+        """Resend this peer's ENTRY for a pending session if its permit has changed."""
         assert state.joined is not None
         if state.has_started:
             return []
-        advertised, participant = state.entries[state.joined.roster][self._me], state.participant
-        has_same_terms = (bool(advertised.at_once), advertised.permit) == (
-            participant.at_once,
-            participant.permit,
-        )
-        if has_same_terms and advertised.last in (None, participant.last):
+        advertised = state.entries[state.joined.roster][self._me]
+        if advertised.permit == state.participant.permit:
             return []
         return self._advertise_key(task, state, now)
 
@@ -185,16 +168,10 @@ class CohortFormation:
         """Return messages that resend this peer's public key to `peers`, in case a dropped
         connection lost it.
 
-        They need the key to mask their inputs. The list is empty after the first aggregation round,
-        and for tasks in the 0.2.0 format.
+        They need the key to mask their inputs. The list is empty after the first aggregation round.
         """
         collector = state.collector
-        if (
-            collector is None
-            or collector.is_over
-            or not state.participant.needs_permit
-            or len(collector.masked_inputs) > 1
-        ):
+        if collector is None or collector.is_over or len(collector.masked_inputs) > 1:
             return []
         entry = state.entries.get(collector.roster, {}).get(self._me)
         if entry is not None:
@@ -206,8 +183,6 @@ class CohortFormation:
     def _buffer_entry(self, partner: PeerId, entry: Entry) -> None:
         """Save a peer's secure aggregation join message that arrived before this peer was ready for
         the task.
-
-        Older software does not resend it.
         """
         if self._me in entry.members:
             self._buffered[entry.task, partner] = entry
@@ -247,8 +222,7 @@ class CohortFormation:
         return []
 
     def handle_entry(self, partner: PeerId, entry: Entry, now: float) -> list[Effect]:
-        """Process a message in which a peer joins a secure aggregation session with its public key,
-        or lets the session proceed without it.
+        """Process a message in which a peer joins a secure aggregation session with its public key.
 
         If the message is valid and no session is running, this peer joins the newest proposed one.
         """
@@ -265,37 +239,21 @@ class CohortFormation:
             return []
         answer = self._answer_outdated(entry.task, state, partner, cohort, entry.key)
         if partner not in cohort.members:
-            if not entry.at_once:
-                return []
-            state.leavers.setdefault(cohort, set()).add(partner)
-            state.entries.setdefault(cohort, {})
-        elif cohort.number <= state.participant.known and (
-            state.collector is None or state.collector.roster != cohort
-        ):
-            # This peer contributed to that session before it restarted.
-            state.is_restart_requested = True
-            return answer
-        elif (collector := state.collector) is not None and collector.roster == cohort:
+            return []
+        collector = state.collector
+        if collector is not None and collector.roster == cohort:
             if not collector.is_over and collector.secrets[partner] != self._derive_secret(
                 state, entry.key
             ):
                 return self.abort(entry.task, "a member restarted", now)
-            state.is_restart_requested |= collector.is_over
             return answer
-        else:
-            entries = state.entries.setdefault(cohort, {})
-            previous = entries.get(partner)
-            if is_duplicate_key(entry.key, partner, entries):
-                return []
-            if (
-                previous is None
-                or previous.last is not None
-                or entry.last is None
-                or previous.key != entry.key
-            ):
-                entries[partner] = entry
+        if cohort.number <= state.participant.known:
+            return answer  # This peer contributed to that session before it restarted.
+        entries = state.entries.setdefault(cohort, {})
+        if is_duplicate_key(entry.key, partner, entries):
+            return []
+        entries[partner] = entry
         state.entries = {r: state.entries[r] for r in sorted(state.entries)[-MAX_TRACKED_COHORTS:]}
-        state.leavers = {r: peers for r, peers in state.leavers.items() if r in state.entries}
         return (
             [] if state.is_running else answer + self._join_highest_cohort(entry.task, state, now)
         )
@@ -322,12 +280,11 @@ class CohortFormation:
         """
         assert state.joined is not None
         cohort = state.joined.roster
-        entries, leavers = state.entries[cohort], state.leavers.get(cohort, ())
+        entries = state.entries[cohort]
         if state.has_started or len(entries) < len(cohort.members):
             return []
-        if (
-            basis := find_release_basis(cohort.members, entries, leavers, state.participant)
-        ) is None:
+        permit = state.participant.permit
+        if permit is None or not is_permitted(cohort.members, entries, state.participant):
             return []
         if any(
             member != self._me and self._context.link_to(member) is None
@@ -350,24 +307,11 @@ class CohortFormation:
             cohort.digest(task),
             valid_secrets,
             now,
-            prefers_blocks=state.participant.needs_permit,
+            prefers_blocks=True,
         )
         state.previous_collector = state.collector
         state.collector = collector
-        is_new = entries[self._me].last is None
-        starts_version = basis is ReleaseBasis.NEW or (basis is ReleaseBasis.AGAIN and is_new)
-        if starts_version:
-            fresh = tuple(
-                sorted(m for m, entry in entries.items() if entry.last is None or entry.is_again)
-            )
-        else:
-            fresh = ()
-        exposed = None
-        if basis is ReleaseBasis.AGREED:
-            exposed = LEGACY.find_consenting_difference(entries, leavers, state.participant)
-        return [
-            CohortReady(task, cohort, is_new, basis, fresh, exposed or (), state.participant.permit)
-        ]
+        return [CohortReady(task, cohort, permit)]
 
     def end_session(self, task: bytes, state: TaskState, now: float) -> list[Effect]:
         """End a task's secure aggregation session, refuse its unanswered requests for masked
@@ -396,24 +340,17 @@ class CohortFormation:
         ]
 
 
-def find_release_basis(
-    members: tuple[PeerId, ...],
-    entries: Mapping[PeerId, Entry],
-    leavers: Collection[PeerId],
-    standing: ParticipantState,
-) -> ReleaseBasis | None:
-    """Return the reason why a session may start, or None. `entries` holds the ENTRY of every
-    member.
+def is_permitted(
+    members: tuple[PeerId, ...], entries: Mapping[PeerId, Entry], participant: ParticipantState
+) -> bool:
+    """Return True if a session consists of the planned members, and all hold this peer's permit.
+
+    Each member checks only what a plan says about its own rows, so all of them must run the same
+    plan, and nobody else may take part.
     """
-    if not standing.needs_permit:
-        return LEGACY.find_release_basis(members, entries, leavers, standing)
-    # Each member checks only what a plan says about its own rows, so all of them must run the same
-    # plan, and nobody else may take part.
-    if standing.permit is None or members != standing.members:
-        return None
-    if any(entry.permit != standing.permit for entry in entries.values()):
-        return None
-    return ReleaseBasis.PERMITTED
+    if members != participant.members:
+        return False
+    return all(entry.permit == participant.permit for entry in entries.values())
 
 
 def is_duplicate_key(key: bytes, partner: PeerId, entries: Mapping[PeerId, Entry]) -> bool:

@@ -4,8 +4,8 @@ The members of a cohort compute the sum of their inputs without revealing any in
 Every member does the following:
 
 1. It sends ENTRY to all other members. This key advertisement names the cohort, an ephemeral X25519
-   key and the last use of its rows.
-2. With all advertisements in hand, it checks the release rule and durably records its contribution.
+   key and the permit of the release rule.
+2. With all advertisements in hand, it checks their permits and durably records its contribution.
 3. It sends COLLECT requests. The other members reply with SHARE and chunks once they have masked
    their input for that round.
 4. It adds up all masked inputs, which cancels the masks (`masking.py`).
@@ -19,7 +19,7 @@ session without that member must therefore pass the release rule like any later 
 that costs privacy budget waits longer (SPEC 16.1.5).
 
 Keys and masks exist only in memory. A restarted peer therefore never resumes a session. It starts a
-new one, in which rows that it has already contributed are declared as such.
+new one, in which rows that it has already contributed are no longer fresh.
 
 This module performs no I/O. Methods return effects, which the caller must execute in order.
 """
@@ -27,13 +27,11 @@ This module performs no I/O. Methods return effects, which the caller must execu
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Final
 
 from ..exchange import SendMessage, Subject
 from ..membership.identity import PeerId
 from ..messages import Collect, Entry, Message, Refuse, Share
-from ..release_rule.legacy_policy import count_fresh_inputs
 from .cohort import (
     Cohort,
     ParticipantState,
@@ -108,7 +106,7 @@ class SecureAggregation:
             ):
                 state.since, state.tries, state.tried_permit = now, 0, participant.permit
             state.participant = participant
-        if participant.needs_permit and state.responder.deferred and not state.is_running:
+        if state.responder.deferred and not state.is_running:
             effects += self._refuse_unpermitted(state)
         if state.joined is not None and not state.is_running:
             effects += self._cohorts.readvertise_if_changed(task, state, now)
@@ -120,32 +118,6 @@ class SecureAggregation:
         """
         state = self._tasks.pop(task, None)
         return [] if state is None else [*state.responder.refuse_deferred(lambda request: True)]
-
-    def leave(self, task: bytes) -> list[Effect]:
-        """Return messages that allow a task's other participants to run secure aggregation without
-        this peer immediately.
-
-        This gives up privacy: subtracting the next sum from the last one can reveal this peer's
-        input.
-        """
-        state = self._tasks.get(task)
-        if (
-            state is None
-            or len(others := tuple(m for m in state.participant.members if m != self._me))
-            < state.participant.least
-        ):
-            return []
-        number, group = state.highest_number + 1, state.participant.group or None
-        entry = Entry(
-            task=task,
-            number=number,
-            starter=others[0],
-            members=others,
-            key=self._random_bytes(32),
-            at_once=True,
-            group=group,
-        )
-        return self._cohorts.broadcast_entry(task, others, entry)
 
     def contribute(
         self, task: bytes, part: str, step: int, point: bytes, values: FixedPointVector, now: float
@@ -188,7 +160,7 @@ class SecureAggregation:
         state = self._tasks.get(task)
         if state is None or state.collector is None:
             return []
-        state.tries, state.participant = 0, replace(state.participant, is_owed=False)
+        state.tries = 0
         return self._cohorts.end_session(task, state, now)
 
     def abort(self, task: bytes, reason: str, now: float) -> list[Effect]:
@@ -261,19 +233,6 @@ class SecureAggregation:
         if state is not None and state.collector is not None and not state.collector.is_over:
             return state.collector.roster
         return None
-
-    def get_shortfall(self, task: bytes) -> tuple[int, list[PeerId]] | None:
-        """Report why a task's secure aggregation has not started, as (number of further peers with
-        new data needed, peers yet to join).
-
-        Return None if this peer has joined no session or one is already running.
-        """
-        state = self._tasks.get(task)
-        if state is None or state.joined is None or state.is_running:
-            return None
-        entries = state.entries[state.joined.roster]
-        absent = [m for m in state.joined.roster.members if m not in entries]
-        return max(state.participant.colluders + 2 - count_fresh_inputs(entries), 0), absent
 
     def find_holdouts(self, task: bytes) -> Holdouts | None:
         """Return the members whose latest ENTRY lacks this peer's permit, or None unless it waits

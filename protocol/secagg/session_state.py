@@ -17,7 +17,6 @@ from ..messages import Entry
 from .cohort import (
     Cohort,
     ParticipantState,
-    ReleaseBasis,
 )
 from .input_collection import MaskedInputCollector
 from .input_requests import InputResponder
@@ -30,19 +29,12 @@ class CohortReady:
     may contribute to a secure aggregation.
 
     If its data is unchanged since it joined, the caller must durably record the contribution and
-    then call `contribute`. `is_new` is True if that data was announced as never contributed, and
-    `basis` is the privacy rule that was met. `fresh` lists the members with new data, `exposed`
-    those that waived the release rule to join or leave, and `permit` is the hash of the agreed
-    aggregation plan.
+    then call `contribute`. `permit` is the hash of the agreed aggregation plan.
     """
 
     task: bytes
     roster: Cohort
-    is_new: bool
-    basis: ReleaseBasis
-    fresh: tuple[PeerId, ...] = ()
-    exposed: Collection[PeerId] = ()
-    permit: bytes | None = None
+    permit: bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +129,6 @@ class TaskState:
     masked inputs.
     """
     entries: dict[Cohort, dict[PeerId, Entry]] = field(default_factory=dict)
-    leavers: dict[Cohort, set[PeerId]] = field(default_factory=dict)
     responder: InputResponder = field(default_factory=InputResponder)
     since: float = 0.0
     """Start of the current delay: the time at which the participants last changed, or a session
@@ -145,8 +136,6 @@ class TaskState:
     """
     tries: int = 0
     """Number of consecutive sessions that this peer started without success."""
-    is_restart_requested: bool = False
-    """True if another member is still waiting in a session that has ended locally."""
     tried_permit: bytes | None = None
     """The last permit that this peer held. Only failures under the same permit lengthen the start
     delay.

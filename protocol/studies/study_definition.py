@@ -128,9 +128,7 @@ class StudyCard(Structure):
 
     @property
     def update_policy(self) -> str:
-        """The update policy. "batched" is written by omitting `updates`, so that release 0.3.0 can
-        read such a card.
-        """
+        """The update policy. "batched" is written by omitting `updates`."""
         return self.updates or "batched"
 
     @property

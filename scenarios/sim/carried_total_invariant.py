@@ -70,8 +70,7 @@ class CarriedExposureChecker(ExposureChecker):
         if run is None or scope is None or scope.running is None:
             return
         self._by_short_id[run.cohort.digest(task)[:16]] = session
-        # The permits of release 0.3.0 have no such field.
-        carry = getattr(scope.running, "carry", None)
+        carry = scope.running.carry
         if carry is not None:
             self._carries[id(session)] = carry
             # A leaving device only subtracts its snapshot, so the new total holds nothing of it.

@@ -87,9 +87,8 @@ class ExposureChecker:
         self.waived |= {number} if "waived" in stages else set()
         self.waiving |= {number} if stages - {"protected"} else set()
         for record in records:
-            # The class is recognized by its name, because the device may run an earlier release.
             if (
-                type(record).__name__ == KeepShown.__name__
+                isinstance(record, KeepShown)
                 and (run := node._exchanges.secagg.get_run(record.task)) is not None
             ):
                 members = {self._numbers[peer] for peer in run.cohort.members}

@@ -8,22 +8,19 @@ hidden      No device can derive another device's input, or a change in it, from
 masked      Neither a masked input nor the sum or difference of two of a device's masked inputs
             reveals plaintext.
 
-The `hidden` check detects differencing attacks with exact linear algebra. Each contributed input is
-an unknown, and each aggregate that could be completed is an equation. For a card with an update
-policy, the unknowns are single rows (`differencing_attacks.py`).
+The `hidden` check detects differencing attacks with exact linear algebra, in which the unknowns are
+single rows (`differencing_attacks.py`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from itertools import combinations
 from typing import Any, Final
 
 import numpy as np
 
 from peer.core.events import TaskId
 from peer.core.persisted_records import HoldState, KeepResult, KeepShown
-from peer.core.secagg.contribution_history import CONTRIBUTION_PART
 from peer.core.secagg.statistics import GROUP_TOTAL_PREFIX, SecureStatistics
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.stats.standardization import convert_to_common_units
@@ -42,10 +39,6 @@ ROUNDING_TOLERANCE: Final = 1e-9
 statistics of a few rows.
 """
 
-PRIME: Final = 2**61 - 1
-"""The modulus for Gaussian elimination. The probability of computing a wrong rank is about
-1e-18.
-"""
 
 PLAINTEXT_BOUND: Final = 2**60
 """An upper bound on the magnitude of unmasked fixed-point values. A masked value is below it with
@@ -60,9 +53,6 @@ Shorter inputs, such as the validation loss that trees sum last, are judged by t
 which are zero in plaintext.
 """
 
-Unknown = tuple[int, bytes]
-"""An unknown of the linear system, identified by the device and the version of its data."""
-
 
 class SecAggChecker:
     """A checker for the secure aggregation invariants. It calls `on_violation` with the invariant's
@@ -74,11 +64,7 @@ class SecAggChecker:
     ) -> None:
         self._task, self._hosts, self._on_violation = task, hosts, on_violation
         self._card, self._exposure = hosts[0].trainer.task, CarriedExposureChecker(hosts)
-        self._inputs: dict[Epoch, dict[int, Arrays]] = {}
-        self._contributions: dict[bytes, dict[int, bytes]] = {}
-        """The version of its data that each device contributed, keyed by cohort digest."""
-        self._members: dict[bytes, set[int]] = {}
-        self._numbers = {host.peer: host.number for host in hosts}
+        self._contributors: dict[Epoch, set[int]] = {}
         self._aggregates: dict[int, dict[Epoch, Arrays]] = {}
         """The aggregates that each device has obtained, by epoch."""
         self._masked_inputs: dict[int, dict[bytes, np.ndarray[Any, Any]]] = {
@@ -91,18 +77,13 @@ class SecAggChecker:
         and verify its aggregates against the true inputs.
         """
         self.inspect_host(self._hosts[host])
-        if self._card.uses_ledger:
-            self._exposure.observe(host, records)
-            if (
-                problem := find_wrong_total(self._hosts[host], records, self._exposure)
-            ) is not None:
-                self._on_violation("summed", problem)
+        self._exposure.observe(host, records)
+        if (problem := find_wrong_total(self._hosts[host], records, self._exposure)) is not None:
+            self._on_violation("summed", problem)
         for record in records:
             match record:
-                case HoldState(_, part, epoch, arrays) if part == CONTRIBUTION_PART:
-                    self._inputs.setdefault(epoch, {})[host] = arrays
                 case KeepShown():
-                    self._contributions.setdefault(record.roster, {})[host] = record.rows
+                    self._contributors.setdefault(record.epoch, set()).add(host)
                 case HoldState(_, part, epoch, arrays) if part.startswith(GROUP_TOTAL_PREFIX):
                     self._check_aggregate(host, epoch, arrays)
                     self._aggregates.setdefault(host, {})[epoch] = arrays
@@ -117,7 +98,7 @@ class SecAggChecker:
 
     def inspect_host(self, host: SimulatedHost) -> None:
         """Check that a device's inputs to its last two secure aggregation sessions are masked
-        without mask reuse, and record who took part.
+        without mask reuse.
         """
         if host.node is not None:
             task_state = host.node._exchanges.secagg._sums._tasks.get(self._task)
@@ -128,7 +109,6 @@ class SecAggChecker:
         ):
             if run is None:
                 continue
-            self._members[run.digest] = {self._numbers[peer] for peer in run.roster.members}
             for sum_id, state in run.masked_inputs.items():
                 now = np.frombuffer(state, WORD_DTYPE)
                 before = self._masked_inputs[host.number].get(sum_id)
@@ -143,15 +123,8 @@ class SecAggChecker:
         """Report a violation if any device could derive another device's input from the
         aggregates.
         """
-        if self._card.uses_ledger:
-            if self._card.epsilon is None and (leak := self._exposure.find_leak()):
-                self._on_violation("hidden", leak)
-            return
-        for curious in range(len(self._hosts)):
-            if exposed := self._find_exposed_devices(curious):
-                names = " and ".join(f"device {host}" for host in sorted(exposed))
-                self._on_violation("hidden", f"device {curious} can derive the input of {names}")
-                return
+        if self._card.epsilon is None and (leak := self._exposure.find_leak()):
+            self._on_violation("hidden", leak)
 
     def _check_aggregate(self, host: int, epoch: Epoch, arrays: Arrays) -> None:
         if self._card.carries_totals:
@@ -163,12 +136,12 @@ class SecAggChecker:
         ):
             self._check_run_over_groups(host, epoch, arrays)
             return
-        inputs = list(self._inputs.get(epoch, {}).values())
-        if len(inputs) != round(1.0 / float(arrays["starter"])):
+        n_inputs = len(self._contributors.get(epoch, ()))
+        if n_inputs != round(1.0 / float(arrays["starter"])):
             claimed = 1.0 / float(arrays["starter"])
             self._on_violation(
                 "summed",
-                f"device {host} uses an aggregate of {claimed:g} devices, but {len(inputs)} contributed",
+                f"device {host} uses an aggregate of {claimed:g} devices, but {n_inputs} contributed",
             )
             return
         # An iterative model publishes its last iteration, so check only the arrays that all
@@ -186,16 +159,17 @@ class SecAggChecker:
                 )
             if self._card.extra_targets:
                 return  # No submodel need cover all rows.
-        if self._card.uses_ledger:
-            # A device may contribute a kept snapshot, and only first and second moments can be
-            # converted to the cohort's units.
-            session = self._exposure.find_session(self._task, epoch)
-            assert session is not None
-            inputs = [compute_statistics(self._card, rows) for rows in session.rows.values()]
-            if self._card.may_have_groups:
-                inputs = convert_to_common_units(self._card, inputs)
-            else:
-                names = ["rows"]
+        # A device may contribute a kept snapshot, and only first and second moments can be
+        # converted to the cohort's units.
+        session = self._exposure.find_session(self._task, epoch)
+        assert session is not None
+        inputs: Sequence[Arrays] = [
+            compute_statistics(self._card, rows) for rows in session.rows.values()
+        ]
+        if self._card.may_have_groups:
+            inputs = convert_to_common_units(self._card, inputs)
+        else:
+            names = ["rows"]
         for name in (name for name in names if name != MOMENTS):
             expected = sum(own[name] for own in inputs) / len(inputs)
             if not float(np.abs(arrays[name] - expected).max()) <= ROUNDING_TOLERANCE * (
@@ -220,7 +194,7 @@ class SecAggChecker:
         device that did not start.
         """
         claimed = round(1.0 / float(arrays["starter"]))
-        started = len(self._inputs.get(epoch, {}))
+        started = len(self._contributors.get(epoch, ()))
         if claimed > started:
             self._on_violation(
                 "summed",
@@ -247,11 +221,11 @@ class SecAggChecker:
         if self._card.carries_totals:
             self._check_carried_groups(host, arrays, [aggregates[epoch] for epoch in named])
             return
-        devices = [device for epoch in named for device in self._inputs[epoch]]
+        devices = [device for epoch in named for device in self._contributors[epoch]]
         if len(set(devices)) < len(devices):
             self._on_violation("summed", f"device {host} counts others twice")
         expected = sum(
-            len(self._inputs[epoch]) * aggregates[epoch]["rows"] for epoch in named
+            len(self._contributors[epoch]) * aggregates[epoch]["rows"] for epoch in named
         ) / len(devices)
         if not abs(float(arrays["rows"] - expected)) <= ROUNDING_TOLERANCE * (
             1.0 + abs(float(expected))
@@ -283,21 +257,6 @@ class SecAggChecker:
             self._on_violation("masked", f"device {host} sent an input that its masks do not hide")
         self._masked_inputs[host][sum_id] = state
 
-    def _find_exposed_devices(self, curious: int) -> set[int]:
-        """Return the devices whose input, or change of input, the device `curious` can derive from
-        all obtainable aggregates.
-        """
-        equations = []
-        for cohort, contributed in self._contributions.items():
-            others = self._members.get(cohort, set()) - {curious}
-            if others and others <= set(contributed):
-                equations.append(frozenset((host, contributed[host]) for host in others))
-        rows = row_reduce(dict.fromkeys(equation, 1) for equation in dict.fromkeys(equations))
-        unknowns = {unknown for equation in equations for unknown in equation}
-        solved = {u[0] for u in unknowns if not compute_residual(rows, {u: 1})}
-        pairs = (pair for pair in combinations(sorted(unknowns), 2) if pair[0][0] == pair[1][0])
-        return solved | {a[0] for a, b in pairs if not compute_residual(rows, {a: 1, b: PRIME - 1})}
-
 
 def reveals_plaintext(
     masked_input: np.ndarray[Any, Any], earlier: Sequence[np.ndarray[Any, Any]]
@@ -318,43 +277,3 @@ def _is_plaintext(state: np.ndarray[Any, Any]) -> bool:
         return True
     values = state[:-CHECK_WORDS].view(np.int64)
     return len(values) >= MIN_JUDGED_WORDS and bool((np.abs(values) < PLAINTEXT_BOUND).all())
-
-
-Row = dict[Unknown, int]
-
-
-def row_reduce(rows: Iterable[Row]) -> dict[Unknown, Row]:
-    """Compute the reduced row echelon form modulo `PRIME`, keyed by each row's pivot."""
-    basis: dict[Unknown, Row] = {}
-    for row in rows:
-        residual = compute_residual(basis, row)
-        if not residual:
-            continue
-        pivot = min(residual)
-        inverse = pow(residual[pivot], -1, PRIME)
-        residual = {unknown: value * inverse % PRIME for unknown, value in residual.items()}
-        basis = {
-            key: _subtract_multiple(other, residual, other.get(pivot, 0))
-            for key, other in basis.items()
-        } | {pivot: residual}
-    return basis
-
-
-def compute_residual(rows: dict[Unknown, Row], row: Row) -> Row:
-    """Reduce `row` by the basis `rows` and return the residual, which is empty if the row lies in
-    their span.
-    """
-    residual = dict(row)
-    for pivot in [unknown for unknown in row if unknown in rows]:
-        residual = _subtract_multiple(residual, rows[pivot], residual.get(pivot, 0))
-    return residual
-
-
-def _subtract_multiple(row: Row, other: Row, factor: int) -> Row:
-    if not factor:
-        return row
-    difference = {
-        unknown: (row.get(unknown, 0) - factor * other.get(unknown, 0)) % PRIME
-        for unknown in row.keys() | other.keys()
-    }
-    return {unknown: value for unknown, value in difference.items() if value}

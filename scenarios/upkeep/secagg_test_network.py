@@ -47,7 +47,7 @@ class MultiTaskTrainer(SimulatedTrainer):
     """
 
     def __init__(self, find_task: Callable[[TaskId], Task], rows: Rows) -> None:
-        super().__init__(_draft_card(None), rows, rows, 0.0)
+        super().__init__(_draft_card("batched"), rows, rows, 0.0)
         self._find_task, self.snapshots_every_task = find_task, True
         self.fingerprints_every_task = True
 
@@ -71,8 +71,6 @@ class Device(SimulatedHost):
     """
 
     readable_at = 0.0
-    is_released = False
-    """True if the device runs the code of an earlier release (see `released_devices.py`)."""
 
     def _train(self, job: Train, boots: int) -> None:
         if isinstance(job.job, LoadRows) and self.context.queue.now < self.readable_at:
@@ -208,10 +206,10 @@ class Consortium:
         """Create a secure aggregation task, make all `members` join it, and return its id. The
         first member signs it.
 
-        `updates` is the policy for aggregating changed data ("batched" or "immediate"); None
-        creates a task in the format of release 0.2.0. `clusters` gives the cluster that each owner
-        declares, and `sums_subsets` makes the task find clusters itself. A card with
-        `wait_for_absent` keeps absent devices in the model. `fields` sets other fields of the card.
+        `updates` is the policy for aggregating changed data ("batched" or "immediate"). Without
+        one, the task has ended. `clusters` gives the cluster that each owner declares, and
+        `sums_subsets` makes the task find clusters itself. A card with `wait_for_absent` keeps
+        absent devices in the model. `fields` sets other fields of the card.
         """
         members = list(members)
         author = members[0]

@@ -15,7 +15,7 @@ import numpy as np
 from protocol.exchange import Refusal, SendMessage, SendPayload, Subject
 from protocol.membership.identity import PeerId
 from protocol.messages import Collect, Entry, Refuse, Share
-from protocol.secagg.cohort import Cohort, ParticipantState, derive_round_id, member_set_digest
+from protocol.secagg.cohort import Cohort, ParticipantState, derive_round_id
 from protocol.secagg.groups import ROOT_GROUP
 from protocol.secagg.masking import CHECK_WORDS, WORD_DTYPE, hash_arrays
 from protocol.secagg.session import AggregateReady, CohortReady, Effect, SecureAggregation
@@ -27,21 +27,14 @@ TASK, POINT = b"t" * 32, hash_arrays({})
 ADA, BOB, ME, ZOE = (PeerId(letter * 32) for letter in (b"a", b"b", b"m", b"z"))
 LINKS = {1: ADA, 2: BOB, 3: ZOE, 4: ZOE}
 NUMBERS = np.arange(3, dtype=np.int64)
-COLLUDERS, FIRST = 1, 3
+FIRST = 3
 MEMBER_SETS = ((ADA, BOB, ME), (ADA, BOB, ME, ZOE), (BOB, ME, ZOE), (ADA, BOB, ZOE))
 COHORTS = tuple(
     Cohort(number, members[0], members) for number, members in product(range(1, 7), MEMBER_SETS)
 )
 BY_DIGEST = {roster.digest(TASK): roster for roster in COHORTS}
-LAST_CONTRIBUTIONS = (
-    None,
-    None,
-    bytes(64),
-    *(member_set_digest(roster.members) + roster.digest(TASK) for roster in COHORTS[:8]),
-)
-"""Candidate values for the `last` field of ENTRY, which identifies the sender's previous
-contribution.
-"""
+PERMITS = (b"p" * 32, b"p" * 32, b"q" * 32, None)
+"""The permits that this peer can hold and that an ENTRY can carry."""
 
 
 class AggregationHarness:
@@ -54,7 +47,7 @@ class AggregationHarness:
         self.lost: set[int] = set()
         self.is_denied = False
         self.standing = ParticipantState(
-            (ADA, BOB, ME, ZOE), FIRST, COLLUDERS, highest=100, known=0, last=None, is_owed=True
+            (ADA, BOB, ME, ZOE), FIRST, highest=100, known=0, permit=PERMITS[0]
         )
         self.entries: dict[Cohort, dict[PeerId, list[Entry]]] = {}
         self.received_requests: dict[tuple[int, bytes], list[Collect]] = {}
@@ -148,18 +141,12 @@ class AggregationHarness:
                     self.check_release_rule(cohort)
                     known = cohort.digest(TASK)
                     self.agreed.append(known)
-                    self.standing = replace(
-                        self.standing,
-                        known=cohort.number,
-                        last=member_set_digest(cohort.members) + known,
-                        is_owed=True,
-                    )
+                    self.standing = replace(self.standing, known=cohort.number)
                     self.apply_effects(
                         self.sums.contribute(TASK, "statistics", 0, POINT, NUMBERS, self.now)
                     )
                 case AggregateReady(_, _, _, _, total):
                     assert total.shape == NUMBERS.shape
-                    self.standing = replace(self.standing, is_owed=False)
                     self.apply_effects(self.sums.finish(TASK, self.now))
 
     def check_release_rule(self, cohort: Cohort) -> None:
@@ -171,18 +158,10 @@ class AggregationHarness:
         by_member.setdefault(ME, [self.sums._tasks[TASK].entries[cohort][ME]])
         assert set(cohort.members) <= set(by_member), "a cohort member sent no ENTRY"
         entered = [by_member[member] for member in cohort.members]
-        is_safe = (
-            sum(any(e.last is None or e.is_again for e in entries) for entries in entered)
-            >= COLLUDERS + 2
-        )
-        members_digest = member_set_digest(cohort.members)
-        repeats = self.standing.is_owed and all(
-            any(e.last is None or e.last[:32] == members_digest for e in entries)
-            for entries in entered
-        )
-        assert (
-            is_safe or repeats or any(e.at_once for entries in by_member.values() for e in entries)
-        )
+        assert self.standing.permit is not None
+        assert cohort.members == self.standing.members
+        for entries in entered:
+            assert any(entry.permit == self.standing.permit for entry in entries)
 
 
 def fuzz_secagg(data: bytes) -> None:
@@ -209,7 +188,7 @@ def fuzz_secagg(data: bytes) -> None:
                     Entry(
                         **fields,
                         key=key,
-                        last=provider.choose(LAST_CONTRIBUTIONS),
+                        permit=provider.choose(PERMITS),
                         at_once=provider.choose((None, None, True)),
                     ),
                 )
@@ -267,17 +246,13 @@ def fuzz_secagg(data: bytes) -> None:
                         harness.is_denied = not harness.is_denied
                     case 1:
                         harness.standing = replace(
-                            harness.standing,
-                            last=provider.choose(LAST_CONTRIBUTIONS),
-                            at_once=provider.choose((False, True)),
+                            harness.standing, permit=provider.choose(PERMITS)
                         )
                     case 2:
                         harness.standing = replace(
                             harness.standing, members=provider.choose(MEMBER_SETS[:3])
                         )
-                    case 3:
-                        harness.apply_effects(harness.sums.leave(TASK))
-                    case 4:
+                    case 3 | 4:
                         harness.apply_effects(harness.sums.forget(TASK))
         harness.apply_effects(harness.sums.update_participant(TASK, harness.standing, harness.now))
         deadline = harness.sums.next_deadline()

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgpack
 
-from protocol.backward_compat import BODIES, is_legacy_compatible, is_offence
+from protocol.backward_compat import BODIES, is_offence
 from protocol.cards.task_notices import Notices, TaskNotice
 from protocol.cards.task_requirements import DERIVED_COLUMNS
 from protocol.cards.tasks import Column, Task, open_task
@@ -254,7 +254,6 @@ def fuzz_forward_compat(data: bytes) -> None:
         assert decoded is None or extended is None or not decoded.is_fully_known
     else:
         assert extended == strict
-        assert is_legacy_compatible(kind, card) == (getattr(strict, "needs", None) is None)
     for parse in (lambda: open_task(card), lambda: open_record(card)):
         try:
             parse()

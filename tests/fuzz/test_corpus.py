@@ -134,7 +134,7 @@ def test_corpus_detects_commit_accepted_on_wrong_link(monkeypatch: pytest.Monkey
 
 
 def test_corpus_detects_forbidden_masked_input_release(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cohort_formation, "find_release_basis", lambda *args: True)
+    monkeypatch.setattr(cohort_formation, "is_permitted", lambda *args: True)
     assert detects_bug("secagg")
 
 

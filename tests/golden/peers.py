@@ -311,7 +311,7 @@ class AggregationMember:
         self.support_partial_sums = lambda peers: False
         self._sums.update_participant(
             self._task,
-            ParticipantState(COHORT_MEMBERS, 3, 1, highest=100, known=0, last=None, is_owed=True),
+            ParticipantState(COHORT_MEMBERS, 3, highest=100, known=0, permit=b"p" * 32),
             0.0,
         )
         self.total: list[int] | None = None

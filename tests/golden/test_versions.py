@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 
+from protocol.backward_compat import LATER_CARDS
 from protocol.connection import Closed, Connection, HelloReceived, MessageReceived
 from protocol.frames import encode_frame, message_frame
 from protocol.messages import Close, CloseCode, Hello, Ping, Resolve
@@ -51,7 +52,8 @@ def test_no_common_version_closes_with_version_code(listener: Hello, dialer: Hel
 def test_node_interoperates_with_newer_peer() -> None:
     peer = Peer(build_fixture())
     peer.connect(1, "old")
-    peer.receive(1, message_frame(NEWER))
+    hello = replace(NEWER, capabilities=(*NEWER.capabilities, LATER_CARDS))
+    peer.receive(1, message_frame(hello))
     assert peer.is_open[1]
     sent = peer.receive(
         1,

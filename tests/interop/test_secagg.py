@@ -16,8 +16,10 @@ import pytest
 from peer.core.events import TaskId
 from peer.home.config import Home
 from peer.home.store import read_saved
+from protocol.cards.task_requirements import LEDGER
 from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.conformance.fixtures import Kit
+from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.signed_envelopes import sign_card
 
 from ..conformance.target import Daemon, make_target_home
@@ -45,6 +47,9 @@ def make_secagg_kit(model: str) -> Kit:
         target=MODELS[model],
         privacy="sums",
         thresholds=thresholds,
+        updates="batched",
+        wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S,
+        needs=(LEDGER, ABSENT_DEVICES),
     )
     kit.task_card = sign_card("task", kit.task.encode(), kit.founder.key)
     return kit
@@ -187,7 +192,7 @@ def running() -> Iterator[ExitStack]:
         yield stack
 
 
-FIRST, OTHER, THIRD, NEW = map(sample_rows, range(4))
+FIRST, OTHER, THIRD = map(sample_rows, range(3))
 
 
 @pytest.mark.parametrize("model", MODELS)
@@ -207,21 +212,6 @@ def test_two_js_peers_aggregate_with_daemon(tmp_path: Path, running: ExitStack) 
     network.add_js_peer(OTHER)
     network.add_js_peer(THIRD)
     network.await_aggregate(FIRST, OTHER, THIRD)
-
-
-def test_js_peer_starts_session_after_dataset_change(tmp_path: Path, running: ExitStack) -> None:
-    """Only the JavaScript peer has new rows. It waives the release rule, so it need not wait for
-    other fresh inputs.
-    """
-    network = Network(make_secagg_kit("lda"), tmp_path, running)
-    network.add_daemon(FIRST)
-    network.add_daemon(OTHER)
-    js_peer = network.add_js_peer(THIRD, "--at-once")
-    before, _ = network.await_aggregate(FIRST, OTHER, THIRD)
-    assert js_peer.owner("accept", "conformance", to_csv(network.kit, NEW), "0") is None
-    number, starter = network.await_aggregate(FIRST, OTHER, NEW)
-    assert number > before
-    assert starter == js_peer.await_event("listening")["peer"]
 
 
 def test_js_peer_restarted_before_contributing_joins_next_session(

@@ -10,8 +10,7 @@ import pytest
 
 from peer.client import subprocesses
 from scenarios.testbed.devices import Device, provision_network, until
-from tests.promises.promised import RELEASES
-from tests.promises.release import ReleasedHost, install
+from tests.promises.release import ReleasedHost, install_previous
 from tests.scenarios.sim.connected_graphs import draw_graph, make_chain, make_star
 
 from .exact import TASK, Group, Rows, card, wait_until_offered
@@ -124,11 +123,10 @@ def test_study_and_custom_model_cross_a_hub_that_takes_no_part(lan, tmp_path):
     assert_no_offences(sites)
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_released_leaf_keeps_learning_beside_forwarded_members(lan, tmp_path, release):
+def test_released_leaf_keeps_learning_beside_forwarded_members(lan, tmp_path):
     network = lan(4)
     apply_graph(network.hosts, make_star(4))
-    hosts = [*network.hosts[:3], ReleasedHost(network.hosts[3], install(release, tmp_path / "old"))]
+    hosts = [*network.hosts[:3], ReleasedHost(network.hosts[3], install_previous(tmp_path / "old"))]
     devices = [Device(host, tmp_path / host.name) for host in hosts]
     released = devices[-1]
     provision_network(devices[:3])
@@ -138,8 +136,7 @@ def test_released_leaf_keeps_learning_beside_forwarded_members(lan, tmp_path, re
     wait_for_peers(devices[1], 2)
     group = Group(network, devices, tmp_path)
     options = ("--holdout", "0", "--yes", "--data")
-    terms = ("--model", "lda", "--target", "leak", "--no-gaps")
-    # A device that has met only one other member creates an open task.
+    terms = ("--model", "lda", "--target", "leak", "--no-gaps", "--privacy", "open")
     released.chinwag("task", "new", TASK, *terms, *options, str(group.new_rows(released).path))
     for device in devices[:3]:
         wait_until_offered(device)

@@ -1,33 +1,21 @@
-"""Interoperability tests between daemons of each earlier release and the current code, with either
-as the network's founder.
-"""
+"""Interoperability tests between daemons of earlier releases and the current code."""
 
 from __future__ import annotations
 
-import subprocess
-import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import msgpack
 import pytest
 
 from peer import __version__
 from peer.core.overlay.reputation import OFFENSIVE
-from peer.home.config import Home, save_identity
-from protocol.backward_compat import LATER_CARDS
+from peer.text.errors import Exit
 from protocol.connection import close_name
-from protocol.frames import message_frame
-from protocol.membership.peer_records import PeerRecord
-from protocol.messages import VERSION, Hello, Records, TaskCard
-from protocol.signed_envelopes import open_card, sign_card
-from scenarios.lan import Host, Lan
-from scenarios.testbed.devices import WAIT_TIMEOUT_S, Device, admitted, until
+from scenarios.lan import Lan
+from scenarios.testbed.devices import WAIT_TIMEOUT_S, Device, until
 from tests.promises.homes import find_regressions, run_predict, write_rows
-from tests.promises.promised import RELEASES
-from tests.promises.release import ReleasedHost, install
+from tests.promises.release import PREVIOUS, VERSIONS, ReleasedHost, install, install_previous
 
 TASKS = {
     "mould": ("--model", "lda", "--evaluate"),
@@ -46,21 +34,21 @@ AGREEMENT = 1e-3
 OFFENCES = {close_name(code) for code in OFFENSIVE} | {"banned"}
 """Keys of the daemon's `refused` counters that indicate a protocol violation by a neighbour."""
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.parametrize("release", RELEASES)]
+pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.mark.parametrize("founder", ["the release", "today's"])
 def test_released_and_current_peers_converge(
-    lan: Callable[[int], Lan], tmp_path: Path, release: str, founder: str
+    lan: Callable[[int], Lan], tmp_path: Path, founder: str
 ) -> None:
     one, other = lan(2).hosts
     old, new = (
-        Device(ReleasedHost(one, install(release, tmp_path / "code")), tmp_path / "old"),
+        Device(ReleasedHost(one, install_previous(tmp_path / "code")), tmp_path / "old"),
         Device(other, tmp_path / "new"),
     )
     first, second = (old, new) if founder == "the release" else (new, old)
     start_pair(first, second)
-    assert (old.status()["version"], new.status()["version"]) == (RELEASES[release], __version__)
+    assert (old.status()["version"], new.status()["version"]) == (VERSIONS[PREVIOUS], __version__)
     for task, options in TASKS.items():
         first.chinwag("task", "new", task, *options, "--yes")
         until(lambda task=task: task in tasks(second), second.read_log_tail, every_s=0.3)
@@ -86,30 +74,37 @@ def test_released_and_current_peers_converge(
     assert [OFFENCES & set(device.status()["refused"]) for device in (old, new)] == [set(), set()]
 
 
-def test_newer_cards_are_not_forwarded_to_released_peers(
-    lan: Callable[[int], Lan], tmp_path: Path, release: str
-) -> None:
-    """A released peer would treat such a card as a protocol violation and ban the peer that
-    forwarded it.
-    """
-    one, other, third = lan(3).hosts
-    old, new = (
-        Device(ReleasedHost(one, install(release, tmp_path / "code")), tmp_path / "old"),
-        Device(other, tmp_path / "new"),
-    )
+def test_first_release_is_refused_and_named(lan: Callable[[int], Lan], tmp_path: Path) -> None:
+    one, other = lan(2).hosts
+    old = Device(ReleasedHost(one, install("99f5693", tmp_path / "code")), tmp_path / "old")
+    new = Device(other, tmp_path / "new")
     start_pair(new, old)
-    new.chinwag("task", "new", "before", "--model", "lda", "--yes")
-    until(lambda: "before" in tasks(old), old.read_log_tail, every_s=0.3)
-    send_future_cards(third, new, tmp_path / "later")
-    until(lambda: {"later"} <= {*tasks(new)} & {*new.peers()}, new.read_log_tail, every_s=0.3)
-    new.restart()  # Each handshake offers all cards that the other side may have missed.
-    new.chinwag("task", "new", "after", "--model", "lda", "--privacy", "open", "--yes")
-    until(lambda: "after" in tasks(old), old.read_log_tail, every_s=0.3)
+    until(lambda: any(member["lacks"] for member in new.status()["members"]), new.status)
+    assert new.status()["live_peers"] == 0
+    assert "until its software is updated" in new.chinwag("status").out
+    assert "is refused, because its software" in new.chinwag("doctor", code=None).out
 
-    assert set(tasks(old)) == {"before", "after"}
-    assert "later" not in old.peers()
-    assert OFFENCES & set(old.status()["refused"]) == set()
-    assert not old.read_events("card.refused")
+
+def test_daemon_of_the_previous_release_needs_a_restart_except_to_withdraw(
+    lan: Callable[[int], Lan], tmp_path: Path
+) -> None:
+    one, other = lan(2).hosts
+    old = Device(ReleasedHost(one, install_previous(tmp_path / "code")), tmp_path / "old")
+    partner = Device(other, tmp_path / "new")
+    start_pair(old, partner)
+    old.chinwag("task", "new", "mould", "--model", "lda", "--yes")
+    old.chinwag("allow", "new", "--yes")
+    upgraded = Device(one, old.home)
+
+    refused = upgraded.chinwag("task", "new", "other", "--yes", code=Exit.VERSION)
+    assert "needs a restart" in refused.err
+    assert "needs a restart" in upgraded.chinwag("status").out
+    upgraded.chinwag("disallow", "new")
+    upgraded.chinwag("leave", "mould", "--yes")
+    upgraded.chinwag("pause")
+    upgraded.chinwag("revoke", "new", "--yes")
+    assert tasks(old)["mould"]["state"] == "left"
+    upgraded.chinwag("stop")
 
 
 def start_pair(first: Device, second: Device) -> None:
@@ -122,50 +117,6 @@ def start_pair(first: Device, second: Device) -> None:
     for device in (first, second):
         device.wait_until_up()
     second.chinwag("join", first.chinwag("invite", "--json").json["link"])
-
-
-def send_future_cards(host: Host, to: Device, folder: Path) -> None:
-    """Connect as a member that runs a future version, and send a task and a peer record with
-    unknown fields and address types.
-    """
-    identity = admitted(to.identity(), time.time())
-    save_identity(Home(folder), identity)
-    [known] = to.saved().tasks.values()
-    task = msgpack.unpackb(open_card("task", known.card)[1]) | {
-        "author": identity.peer,
-        "name": "later",
-        "colour": {"red": 0.5},
-    }
-    body = PeerRecord(
-        sequence=1, name="later", addresses=(), tasks=(), expires=int(time.time()) + 3600
-    )
-    record = msgpack.unpackb(body.encode()) | {
-        "addresses": ["relay://somewhere/else"],
-        "colour": "red",
-    }
-    says = [
-        Hello(
-            versions=(VERSION,),
-            agent="later",
-            capabilities=(LATER_CARDS,),
-            revocations=bytes(32),
-            tasks=bytes(32),
-        ),
-        TaskCard(card=sign_card("task", msgpack.packb(task), identity.key)),
-        Records(cards=(sign_card("record", msgpack.packb(record), identity.key),)),
-    ]
-    files = [str(Home(folder).identity / name) for name in ("leaf.pem", "key.pem")]
-    argv = [
-        sys.executable,
-        str(Path(__file__).with_name("stranger.py")),
-        to.host.address,
-        str(to.status()["port"]),
-        "patient",
-        *files,
-    ]
-    process = host.popen(argv, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True)
-    process.stdin.write(b"".join(map(message_frame, says)).hex())
-    process.stdin.close()
 
 
 def tasks(device: Device) -> dict[str, dict[str, Any]]:

@@ -16,12 +16,19 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+import pytest
+
 from scenarios.lan import Host
 
 from .promised import RELEASES
 
 ARCHIVES: Final = Path(__file__).parent / "kept"
 """Folder with two archives per release. Archives are never removed."""
+
+PREVIOUS: Final = "04390d92"
+"""The commit of the release whose peers must keep learning with the current code."""
+
+VERSIONS: Final = {**RELEASES, PREVIOUS: "0.15.0"}
 
 ALL_PATHS: Final = ("protocol", "peer", "scenarios", "chinwag.py")
 DAEMON_PATHS: Final = (
@@ -49,6 +56,14 @@ def from_archive(commit: str) -> bytes:
     return lzma.decompress((ARCHIVES / f"{commit}-code.tar.xz").read_bytes())
 
 
+def install_previous(folder: Path) -> Path:
+    """Extract the previous release, or skip the test in a clone that lacks its commit."""
+    code = from_history(PREVIOUS, ("chinwag", "peer", "protocol", "scenarios"))
+    if code is None:
+        pytest.skip("this clone lacks the commit of the previous release")
+    return install(PREVIOUS, folder, code)
+
+
 def install(commit: str, folder: Path, code: bytes | None = None) -> Path:
     """Extract a release into a folder with package metadata, so that its daemon reports its own
     version.
@@ -57,10 +72,10 @@ def install(commit: str, folder: Path, code: bytes | None = None) -> Path:
         # Python has no filters before 3.11.4.
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(folder)
-    about = folder / f"chinwag-{RELEASES[commit]}.dist-info"
+    about = folder / f"chinwag-{VERSIONS[commit]}.dist-info"
     about.mkdir()
     (about / "METADATA").write_text(
-        f"Metadata-Version: 2.1\nName: chinwag\nVersion: {RELEASES[commit]}\n"
+        f"Metadata-Version: 2.1\nName: chinwag\nVersion: {VERSIONS[commit]}\n"
     )
     return folder
 

@@ -108,7 +108,7 @@ def test_group_updates_independently():
 
 
 @pytest.mark.slow
-def test_survivors_of_several_groups_form_one_cohort():
+def test_survivors_of_several_groups_keep_the_totals_of_absent_devices():
     run = simulation("lda", 12, most_together=6, thresholds=Thresholds(1, 4))
     run.queue.run(SOON)
     here, gone = run.hosts[:5], run.hosts[5:]
@@ -116,13 +116,25 @@ def test_survivors_of_several_groups_form_one_cohort():
         host.power_off(is_silent=True)
     run.queue.run(100.0)
     for host in here:
-        host.trainer.keep(0.5)
+        host.trainer.rows = generate_rows(100 + host.number, 40, "lda")
         host.feed(RowsChanged(run.task_id))
     run.queue.run(130.0)
     results = [host.disk.results[run.task_id, "statistics"] for host in here]
     assert [(result.facts["peers"], "groups" in result.facts) for result in results] == [
-        (5.0, False)
+        (12.0, True)
     ] * 5
+
+
+@pytest.mark.slow
+def test_device_that_erased_a_grouped_task_fetches_the_totals_again():
+    run = simulation("lda", 12, most_together=6, thresholds=Thresholds(1, 12))
+    run.queue.run(SOON)
+    run.hosts[2].feed(LeaveTask(run.task_id, erase=True))
+    run.queue.run(10.0)
+    assert count_contributors(run)[2] is None
+    run.hosts[2].feed(AcceptTask(run.task_id))
+    run.queue.run(30.0)
+    assert count_contributors(run) == [12] * 12
 
 
 def test_late_device_waits_for_three_fresh_inputs():
@@ -131,12 +143,10 @@ def test_late_device_waits_for_three_fresh_inputs():
     # The two late devices predict with the others' model.
     assert count_contributors(run) == [3] * 5
     status = run.hosts[3].node.status(run.hosts[3].now())["tasks"][0]
-    assert (
-        status["why"]
-        == "its 40 rows go in with the next sum, which needs new rows on 1 more of the devices"
-    )
-    run.hosts[0].trainer.keep(0.5)
-    run.hosts[0].feed(RowsChanged(run.task_id))
+    assert "new rows on each of 3 devices" in status["why"]
+    for host in run.hosts[:3]:
+        host.trainer.keep(0.5)
+        host.feed(RowsChanged(run.task_id))
     run.queue.run(50.0)
     assert count_contributors(run) == [5] * 5
 
@@ -205,9 +215,10 @@ def add_task(run: Simulation, card, hosts):
     signed = sign_card("task", card.encode(), author.key)
     task = TaskId(card_id(signed))
     for host in run.hosts:
-        host.trainer = MultiTaskTrainer(
-            host.trainer, {task: SimulatedTrainer(card, host.trainer.rows, host.trainer.test, 1.0)}
-        )
+        trainer = SimulatedTrainer(card, host.trainer.rows, host.trainer.test, 1.0)
+        trainer.snapshots = host.trainer.snapshots
+        trainer.sources = host.trainer.sources
+        host.trainer = MultiTaskTrainer(host.trainer, {task: trainer})
     run.hosts[0].feed(AddTask(signed))
     run.queue.run(run.queue.now + 1.0)
     for k in hosts:

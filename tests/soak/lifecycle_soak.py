@@ -25,7 +25,6 @@ from .month_variants import (
     PerSiteMonth,
     UpkeepMonth,
 )
-from .released_devices import is_release_available
 
 MONTHS: Final = {
     "carrying": CarryingMonth,
@@ -58,10 +57,6 @@ def main() -> int:
             help=summary,
         )
     options = parser.parse_args()
-    if options.month is PartitionedMonth and not is_release_available():
-        print(
-            "Every member runs the current code. To include members that run release 0.3.0, run this command in a clone."
-        )
     gc.set_threshold(100_000)  # A month allocates many short-lived objects and few cycles.
     totals = Counter(months=0, violations=0)
     for seed in range(options.first_seed, options.first_seed + options.count):

@@ -17,7 +17,7 @@ from protocol.connection import DEAD_S
 from scenarios.sim.network import Barrier
 from scenarios.upkeep.backups import Backup
 from scenarios.upkeep.row_isolation import count_isolated_rows
-from scenarios.upkeep.secagg_test_network import DAY_S, MIN_ROWS, Device, DeviceFactory
+from scenarios.upkeep.secagg_test_network import DAY_S, MIN_ROWS, Device
 from scenarios.upkeep.unattended_fleet import UnattendedFleet, UpkeepPlan
 from tests.soak.simulated_month import (
     QUORUM,
@@ -26,8 +26,6 @@ from tests.soak.simulated_month import (
     InvariantViolation,
     Month,
 )
-
-from .released_devices import is_release_available, make_released_device
 
 CLUSTERS: Final = ("north", "south")
 
@@ -48,7 +46,6 @@ class ClusteredMonth(Month):
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
-        self._is_legacy = False
 
     def _draw_task_options(self) -> dict[str, Any]:
         devices = self._random.sample(self.world.devices, len(self.world.devices))
@@ -92,7 +89,6 @@ class GroupedMonth(Month):
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
-        self._is_legacy = False
         self.world.limit_cohorts(GROUPED_COHORT_SIZE)
 
     def _create(self, author: Device) -> None:
@@ -124,7 +120,6 @@ class CarryingMonth(Month):
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
-        self._is_legacy = False
 
     def _list_further_steps(self) -> Steps:
         return {self._update_without: 10}
@@ -196,26 +191,13 @@ class PerSiteMonth(CarryingMonth):
 
 
 class PartitionedMonth(CarryingMonth):
-    """A month with partitions that each keep a quorum, restored backups and members that run
-    release 0.3.0.
-
-    Those members take part only in tasks that their release supports, and are not restored, because
-    they would not notice it.
-    """
+    """A month with partitions that each keep a quorum, and with restored backups."""
 
     sizes = (4, 5, 6, 6)
 
     def __init__(self, seed: int) -> None:
-        self._has_released_members = seed % 2 == 1 and is_release_available()
         super().__init__(seed)
         self._backups: dict[Device, Backup] = {}
-        self.counts["0.3.0 members"] = sum(device.is_released for device in self.world.devices)
-
-    def _choose_factories(self, size: int) -> dict[int, DeviceFactory]:
-        if not self._has_released_members:
-            return {}
-        numbers = self._random.sample(range(size), self._random.choice((1, 1, 2)))
-        return dict.fromkeys(numbers, make_released_device)
 
     def _list_further_steps(self) -> Steps:
         steps = super()._list_further_steps()
@@ -227,23 +209,9 @@ class PartitionedMonth(CarryingMonth):
     def _start_task(
         self, members: list[Device], updates: str | None, expected: list[Device]
     ) -> None:
-        """Create either a task that every release supports, or one with newer features among the
-        current devices.
-        """
-        if members[0].is_released or (self._has_released_members and self._random.random() < 0.4):
-            self.world.create_task(members, "batched", expected)
-            return
         if self._random.random() < 0.25:
             updates = "per-site"
-        members = [device for device in members if not device.is_released]
-        expected = [device for device in expected if not device.is_released]
         super()._start_task(members, updates, expected)
-
-    def _join(self, device: Device, task: TaskId, *, at_once: bool = False) -> None:
-        card = self.world.tasks[task]
-        is_new_kind = card.wait_for_absent is not None or card.updates == "per-site"
-        if not (device.is_released and is_new_kind):
-            super()._join(device, task, at_once=at_once)
 
     def _pause(self) -> None:
         super()._pause()
@@ -251,7 +219,7 @@ class PartitionedMonth(CarryingMonth):
             assert device.node is not None
             has_history = any(dataset.releases for dataset in device.node.ledger.state.datasets.all)
             is_due = device not in self._backups or self._random.random() < 0.2
-            if has_history and is_due and not device.is_released:
+            if has_history and is_due:
                 self._backups[device] = Backup(device)
 
     def _restore(self, _: Device) -> None:

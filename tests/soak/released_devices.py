@@ -65,8 +65,6 @@ def _define_device_class() -> Any:
     ledger.state = ledger.statements = property(lambda self: self)
 
     class ReleasedDevice(base):  # type: ignore[misc]
-        is_released = True
-
         def feed(self, event: Event) -> None:
             kind = getattr(events, type(event).__name__)
             values = {field.name: getattr(event, field.name) for field in dataclasses.fields(kind)}

@@ -33,7 +33,6 @@ from scenarios.upkeep.secagg_test_network import (
     QUORUM,
     Consortium,
     Device,
-    DeviceFactory,
 )
 
 STEPS: Final = 10
@@ -43,9 +42,7 @@ MAX_ADVICE_ROUNDS: Final = 12
 SETTLE_S: Final = 25.0
 
 WAIT_FOR_ABSENT_S: Final = int(2 * DAY_S)
-"""The wait on cards that carry totals. An author would replace a card with the default wait on
-first meeting a 0.3.0 member.
-"""
+"""The wait on cards that carry totals."""
 
 LONGEST_WAIT_DAYS: Final = 3.1
 
@@ -53,12 +50,9 @@ CORRECTION_SENTENCES: Final = (
     CORRECTION_EXPOSURE,
     "the statistics of the rows that were changed, added or removed",
 )
-"""The words with which this release and 0.3.0 ask for a correction. A request about a lost device
+"""The words with which a request asks for a correction. A request about a lost device
 can include one.
 """
-
-LEGACY_EVERY: Final = 5
-"""One seed in this many runs a card of version 0.2.0, whose only way out of a block is new rows."""
 
 
 class InvariantViolation(Exception):
@@ -86,10 +80,9 @@ class Month:
         self._random = Random(f"month/{seed}")
         size = self._random.choice(self.sizes)
         latency = Latency(self._random.choice((1.0, 30.0)), 0.5, 1.0)
-        self.world = Consortium(size, seed, latency, self._choose_factories(size))
+        self.world = Consortium(size, seed, latency)
         self.log: list[str] = []
         self.counts: Counter[str] = Counter()
-        self._is_legacy = seed % LEGACY_EVERY == 0
         self._half_open_until = 0.0
         self._lost: set[Device] = set()
         self._epochs_when_waiting: dict[tuple[TaskId, Device], int] = {}
@@ -112,17 +105,14 @@ class Month:
             self._leave: 3,
             self._sleep: 1,
             self._wake: 2,
+            self._create: 2,
+            self._edit: 5,
+            self._approve: 5,
+            self._lose: 1,
+            self._cut: 1,
+            self._skip: 1,
+            self._delete_copy: 1,
         }
-        if not self._is_legacy:
-            steps |= {
-                self._create: 2,
-                self._edit: 5,
-                self._approve: 5,
-                self._lose: 1,
-                self._cut: 1,
-                self._skip: 1,
-                self._delete_copy: 1,
-            }
         steps |= self._list_further_steps()
         self._create(world.devices[0])
         for step in random.choices(list(steps), list(steps.values()), k=STEPS):
@@ -131,7 +121,7 @@ class Month:
             self.log.append(f"{world.queue.now:.2f} s: {step.__name__[1:]} {device.config.name}")
             step(device)
         self._check_safety()
-        self._recover_legacy() if self._is_legacy else self._recover()
+        self._recover()
         self._check_safety()
         exposure = world.exposure
         self.counts.update(
@@ -145,9 +135,6 @@ class Month:
         )
         self.counts["carrying sessions"] = exposure.carrying_sessions
         self.counts["checked totals"] = world.checked_totals
-
-    def _choose_factories(self, size: int) -> dict[int, DeviceFactory]:
-        return {}
 
     # Steps
 
@@ -187,9 +174,7 @@ class Month:
         if updates in UNBATCHED:
             self._consents["waiver"].update(device.number for device in members)
 
-    def _draw_policy(self) -> str | None:
-        if self._is_legacy:
-            return None
+    def _draw_policy(self) -> str:
         return "immediate" if self._random.random() < 0.15 else "batched"
 
     def _draw_task_options(self) -> dict[str, Any]:
@@ -210,7 +195,7 @@ class Month:
     def _leave(self, device: Device) -> None:
         if at_once := self._random.random() < 0.7:
             self._consents["waiver"].add(device.number)
-        erase = self._random.random() < 0.3 and not self._is_legacy
+        erase = self._random.random() < 0.3
         device.feed(
             ev.LeaveTask(
                 device.resolve(self._random.choice(list(self.world.tasks))), erase, at_once
@@ -295,33 +280,9 @@ class Month:
             raise InvariantViolation("safety: a device was given up before 30 days had passed")
         if any(exposure.count_devices(session) < QUORUM for session in exposure.sessions.values()):
             raise InvariantViolation("safety: fewer devices than the quorum were aggregated")
-        if leak := exposure.find_leak(waivers if self._is_legacy else ()):
+        if leak := exposure.find_leak():
             raise InvariantViolation(f"safety: {leak}")
         check_planning(self.world)
-
-    def _recover_legacy(self) -> None:
-        """Restart all simulated devices with new rows, and raise InvariantViolation unless the
-        model is updated with everyone's data.
-
-        This is the liveness check for tasks in the format of release 0.2.0.
-        """
-        world, [task] = self.world, self.world.tasks
-        self._wake(None)
-        world.run(SETTLE_S)
-        for device in world.devices:
-            self._join(device, task)
-        world.run(SETTLE_S)
-        for device in world.devices:
-            device.power_off(is_silent=False)
-            world.edit(device, add=2 * MIN_ROWS)
-        slow = self._random.choice(world.devices)
-        for device in world.devices:
-            world.wake(device, 8.0 if device is slow else 4.0)
-        world.run(2 * SETTLE_S)
-        if not self._is_current(task, slow):
-            raise InvariantViolation(
-                f"liveness: all devices have new rows, but {slow.get_status(task)['why']}"
-            )
 
     def _recover(self) -> None:
         self._wake(None)
@@ -348,11 +309,7 @@ class Month:
                 for d in self.world.online
                 if d.has_accepted(t) and not self._is_current(t, d)
             ]
-            blocks = [
-                (task, device, self._check_cause(task, device))
-                for task, device in outdated
-                if not self._awaits_upgrade(task, device)
-            ]
+            blocks = [(task, device, self._check_cause(task, device)) for task, device in outdated]
             if not (
                 blocks := [
                     block for block in blocks if len(self._list_members(*block[:2])) >= QUORUM
@@ -382,7 +339,7 @@ class Month:
         """Let the owners approve what the per-site rule asks them, for which no other device waits.
         Return True if any was asked.
         """
-        devices = [device for device in self.world.online if not device.is_released]
+        devices = self.world.online
         states = [
             (device, state)
             for device in devices
@@ -526,29 +483,6 @@ class Month:
                 marks.total() for marks in session.inputs.values()
             ):
                 return False
-        return True
-
-    def _awaits_upgrade(self, task: TaskId, device: Device) -> bool:
-        """Return True if a task waits for an approval that a member with release 0.3.0 cannot see.
-
-        That release receives no request of a task that carries totals
-        (docs/reference/older-releases.md), so only an upgrade ends the wait. The status must still
-        name that member, and every other named device must show its request.
-        """
-        blocked = device.get_status(task)["blocked"]
-        if (
-            blocked is None
-            or blocked["cause"] != "approval"
-            or self.world.tasks[task].wait_for_absent is None
-        ):
-            return False
-        named = self._list_named(device, blocked)
-        uninformed = [
-            other for other in named if not (other.is_up and other.get_status(task).get("approval"))
-        ]
-        if not uninformed or not all(other.is_released for other in uninformed):
-            return False
-        self.counts["blocked by a 0.3.0 member"] += 1
         return True
 
     def _list_named(self, device: Device, blocked: dict[str, Any]) -> list[Device]:

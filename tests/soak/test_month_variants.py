@@ -1,5 +1,5 @@
-"""A sample of the simulated months with carried totals, per-site updates, partitions, restored
-backups and 0.3.0 members.
+"""A sample of the simulated months with carried totals, per-site updates, partitions and
+restored backups.
 """
 
 from collections import Counter
@@ -9,7 +9,6 @@ import pytest
 from peer.core import events as ev
 from peer.core.secagg.absence.attendance_record import AttendanceRecord
 from scenarios.upkeep.secagg_test_network import DAY_S, Consortium
-from tests.soak import lifecycle_soak, released_devices
 from tests.soak.month_variants import (
     CarryingMonth,
     GroupedMonth,
@@ -35,7 +34,7 @@ def test_invariants_hold_with_per_site_updates():
     assert counts["carrying sessions"] > 0
 
 
-def test_invariants_hold_with_partitions_backups_and_older_members():
+def test_invariants_hold_with_partitions_and_backups():
     counts = run_months(PartitionedMonth, (6, 8, 23))
     assert all(
         counts[key]
@@ -44,7 +43,6 @@ def test_invariants_hold_with_partitions_backups_and_older_members():
             "checked totals",
             "partitions",
             "restored backups",
-            "0.3.0 members",
         )
     )
 
@@ -91,13 +89,3 @@ def test_approved_correction_of_a_carried_device_is_not_a_leak():
     assert world.exposure.corrected == {sleeper.number}
     assert len(world.exposure.list_approved_rows(sleeper.number)) == 2
     assert world.exposure.find_leak() is None
-
-
-def test_installed_package_runs_without_released_members_and_says_so(monkeypatch, tmp_path, capsys):
-    monkeypatch.setattr(released_devices, "ARCHIVE", tmp_path / "missing.tar.xz")
-    monkeypatch.setattr("sys.argv", ["lifecycle_soak", "1", "1", "--partitions"])
-    monkeypatch.setattr("gc.set_threshold", lambda _: None)
-    assert lifecycle_soak.main() == 0
-    output = capsys.readouterr().out
-    assert "run this command in a clone" in output
-    assert "0.3.0 members: 0" in output

@@ -2,8 +2,7 @@
 receive the initial arrays.
 
 Flower sends one bundle to all nodes, whereas each owner copies the app here. Copies may differ on
-purpose, for example in how they load their data, so a difference is only reported. Devices of
-release 0.4 send no reply and ignore those of the others.
+purpose, for example in how they load their data, so a difference is only reported.
 """
 
 from __future__ import annotations

@@ -35,8 +35,6 @@ class StudyOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     units: dict[str, str] = {}
 
 
-# Defaults are omitted because a running daemon of an earlier release refuses the fields that it
-# does not know.
 class QuestionRequest(
     msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
 ):

@@ -5,7 +5,6 @@ because it could expose their data.
 from __future__ import annotations
 
 import time
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -94,10 +93,7 @@ def approve(task: str | None, waive: bool, is_per_site: bool, is_sure: bool) -> 
             out.next(other.command)
         return
     if not match_entries(requests, task):
-        # The daemon may still run an earlier release, which lacks this route and lets no rows wait
-        # unread.
-        with suppress(ControlError):
-            response = routes.REFRESH_APPROVALS.call(control)
+        response = routes.REFRESH_APPROVALS.call(control)
     if not _find_candidates(response, task):
         response = _wait_for_request(out, control, task)
     requests = response.approvals

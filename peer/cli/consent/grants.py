@@ -134,7 +134,7 @@ def _format_grant(
         **describe_disclosure(grant.leaves, None if has_details else form),
         "terms": describe_terms(grant),
     }
-    if grant.is_whole is False:  # An older daemon does not send the field.
+    if not grant.is_whole:
         command = shlex.join(["chinwag", "grant", grant.name, "--no-terms"])
         fields["terms"] = (
             f"nothing leaves: the stored grant differs from the one you approved; renew it: {command}"

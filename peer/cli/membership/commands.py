@@ -21,7 +21,7 @@ from .departures import offer_takeover
 
 if TYPE_CHECKING:
     from ...core.events import Address
-    from ...web.routes.devices import Joined, RevocationPreview
+    from ...web.routes.devices import Joined
 
 # A script can pass --yes to every membership command, whether or not that one would ask.
 unneeded_yes_option = click.option(
@@ -173,7 +173,7 @@ def format_verification_words(words: Sequence[str] | None) -> list[str]:
     """Format the words that the joining user compares with the inviter's screen to detect a
     man-in-the-middle attack.
 
-    Return no lines if an older daemon supplied none.
+    Return no lines if there are none.
     """
     if words:
         return [f"If the inviter asks for three words to verify this device:  {'  '.join(words)}"]
@@ -279,7 +279,7 @@ def revoke(peer: str, dismiss: bool, is_sure: bool) -> None:
 
     out = get_output()
     control = Control.of(out.home)
-    preview = _fetch_preview(control, peer)
+    preview = routes.REVOCATION_PREVIEW.call(control, peer)
     name = preview.name
     if dismiss:
         out.print_result(
@@ -321,40 +321,7 @@ def revoke(peer: str, dismiss: bool, is_sure: bool) -> None:
         )
 
 
-def _fetch_preview(control: Control, reference: str) -> RevocationPreview:
-    """Fetch the consequences of a revocation. The daemon of an earlier release reports only who
-    signed each certificate.
-    """
-    try:
-        return routes.REVOCATION_PREVIEW.call(control, reference)
-    except ControlError:
-        dependents = _list_dependents(control, reference)
-        fields = {"name": reference, "dependents": dependents, "effects": [], "refusal": None}
-        preview: RevocationPreview = view_response(fields)
-        return preview
-
-
-def _list_dependents(control: Control, reference: str) -> list[str]:
-    """Return the names of the members whose certificate a device signed, given its id, short id or
-    name.
-    """
-    try:
-        known = routes.PEERS.call(control).peers
-    except ControlError:
-        return []  # The list serves only a warning.
-    peers = [peer for peer in known if peer.state != "revoked"]
-    ids = {
-        peer.id
-        for peer in peers
-        if reference in (peer.id, peer.name, peer.own_name) or reference.upper() == peer.short
-    }
-    return [peer.name for peer in peers if peer.certified_by in ids and peer.id not in ids]
-
-
 def _has_open_invite(control: Control) -> bool:
     """Return True if an invite still admits new devices."""
-    try:
-        invites = routes.INVITES.call(control).invites
-    except ControlError:
-        return False  # The daemon of an earlier release does not list them.
+    invites = routes.INVITES.call(control).invites
     return any(entry.devices is not None for entry in invites)

@@ -72,8 +72,8 @@ def offer_second_inviter(out: CommandOutput, control: Control, *, with_new_devic
     Return True if the owner chose the device that is about to be invited.
     """
     status = routes.STATUS.call(control)
-    membership = status.membership  # The daemon of an earlier release does not report this.
-    if membership is None or not membership.is_founder or len(membership.inviters) > 1:
+    membership = status.membership
+    if not membership.is_founder or len(membership.inviters) > 1:
         return False
     candidates = _list_candidates(status)
     names = [member.name for member in candidates]

@@ -6,8 +6,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from ...client.outdated_daemon import describe_outdated_daemon
 from ...local_api.api_client import RESTART_COMMAND, RESTART_HINT
+from ...local_api.outdated_daemon import describe_outdated_daemon
 from ...terminal.output import format_time
 from ...text.formatting import plural
 

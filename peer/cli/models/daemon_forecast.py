@@ -55,8 +55,6 @@ def fetch_summary(control: Control, task_id: str) -> ForecastSummary | None:
         report = routes.FORECAST.call(control, task_id, timeout_s=READ_TIMEOUT_S)
     except ControlError:
         return None
-    if not has_answer(report.summary):
-        return None
     return report.summary
 
 
@@ -70,11 +68,6 @@ def print_first_answer(out: CommandOutput, control: Control, task_id: str) -> No
         out.print_info("", first if summary.series else out.strong(first), *others)
 
 
-def has_answer(summary: ForecastSummary) -> bool:
-    """Return False for the summary of a daemon of version 0.6 that has not been restarted yet."""
-    return has_field(summary, "answer")
-
-
 def _find_status(control: Control, name: str | None) -> TaskStatus | None:
     """Return the status of the named task, or of the only forecast task, provided that the daemon
     has a forecast for it.
@@ -86,7 +79,7 @@ def _find_status(control: Control, name: str | None) -> TaskStatus | None:
     if len(matches) != 1:
         return None
     [status] = matches
-    if not status.forecast or not has_answer(status.forecast):
+    if not status.forecast:
         return None
     return status
 

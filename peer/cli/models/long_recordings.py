@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice
@@ -11,6 +10,8 @@ from statistics import median
 from typing import Any, Final
 
 import click
+
+from ...text.durations import parse_duration
 
 MIN_WINDOW_S: Final = 0.1
 MAX_WINDOW_S: Final = 60.0
@@ -33,11 +34,9 @@ class WindowLength(click.ParamType):  # type: ignore[type-arg]  # generic only i
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        parsed = re.fullmatch(r"(\d{1,6}(?:\.\d+)?)\s*(ms|s|m)", str(value).strip().lower())
-        if parsed is not None:
-            seconds = float(parsed[1]) * {"ms": 0.001, "s": 1.0, "m": 60.0}[parsed[2]]
-            if MIN_WINDOW_S <= seconds <= MAX_WINDOW_S:
-                return seconds
+        seconds = parse_duration(str(value))
+        if seconds is not None and MIN_WINDOW_S <= seconds <= MAX_WINDOW_S:
+            return seconds
         limits = f"{MIN_WINDOW_S:g}s to {MAX_WINDOW_S:g}s"
         self.fail(f"{value!r} is not a length from {limits}, such as 3s", param, ctx)
 

@@ -157,7 +157,7 @@ def _wait_for_delivery(control: Control, task: str) -> str | None:
         entry = next((entry for entry in published if entry.task == task), None)
         if entry is None:
             return None
-        is_awaited = entry.is_confirmed is False  # An older daemon does not send the field.
+        is_awaited = not entry.is_confirmed
         timeout_s = READING_TIMEOUT_S if entry.is_reading else DELIVERY_TIMEOUT_S * is_awaited
         if entry.trouble or time.monotonic() - started_at >= timeout_s:
             return entry.trouble

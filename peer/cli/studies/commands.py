@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ...client import routes
-from ...client.responses import has_field, unwrap_response, view_response
+from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, align_columns, format_time, get_output
 from ...terminal.short_form import format_request
@@ -49,7 +49,6 @@ from .spellings import advise_recoding, ask_for_meanings, suggest_mapping
 
 if TYPE_CHECKING:
     from ...schemas.study_schemas import StudyProposal, StudySummary
-    from ...web.routes.studies import StudyCheck
 
 
 Pairs = tuple[tuple[str, str], ...]
@@ -205,8 +204,6 @@ def new(
         terms["units"] = units
     if updates is not None:
         terms["updates"] = updates
-    if terms["max_sites"] is None:
-        del terms["max_sites"]  # A running daemon of an earlier release refuses unknown terms.
     if plan is not None:
         terms = apply_plan_terms(plan, terms)
     if terms["name"] is None:
@@ -310,9 +307,7 @@ def accept(
     entries = dict(text.rsplit("=", 1) for text in mapping)
     entries |= {column + UNIT_KEY_SUFFIX: unit for column, unit in units}
     source = resolve_table(out, source, sheet) or offer.source
-    check: StudyCheck = view_response({"source": source, "notes": [], "unmatched": []})
-    if has_field(offer, "updates"):  # A daemon of release 0.3.0 cannot check a file in advance.
-        check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
+    check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
     if check.unconfirmed_units and out.is_terminal and not is_sure:
         entries |= ask_for_units(out, check.unconfirmed_units, offer.analyst)
         check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
@@ -613,11 +608,8 @@ def _format_request(
     *,
     is_own: bool = False,
 ) -> list[str]:
-    """Return the lines that an owner reads before agreeing to a study. A daemon of release 0.3.0
-    sends only the long terms.
-    """
-    if not study.form:
-        return format_terms(out, study)
+    """Return the lines that an owner reads before agreeing to a study."""
+    assert study.form
     form = name_own_columns(study.form, mapping)
     return format_request(out, form, dataset=Path(source).name if source else None, is_own=is_own)
 

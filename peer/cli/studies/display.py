@@ -135,7 +135,6 @@ def print_answer(out: CommandOutput, entry: StudyQuestion, outputs: tuple[Path, 
     lines = [out.faint(header), *rows]
     if display.statistics:
         lines += ["", display.statistics]
-    # The daemon of release 0.3.0 sends neither sections nor a title.
     for section in display.sections or ():
         header, *rows = align_columns(section.table)
         lines += ["", section.title, out.faint(header), *rows]

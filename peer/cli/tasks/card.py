@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from functools import partial
@@ -18,7 +18,6 @@ import msgspec
 from protocol.cards.forecasts import FORECAST_MODEL
 from protocol.cards.tasks import Settings, Task
 from protocol.membership.identity import PeerId, format_short_id
-from protocol.model_registry import KINDS
 from protocol.versions import parse_version
 
 from ...client.network_view import fetch_network_view
@@ -34,7 +33,7 @@ from ...drafting.private_schema import UndeclaredValues
 from ...drafting.rules import FLAGS, apply_rules
 from ...drafting.task_request import NewColumn, NewTarget, NewTask
 from ...local_api.api_client import Control
-from ...tabular.new_task_request import propose_card, warn_of_lost_gaps, with_secure_aggregation
+from ...tabular.new_task_request import propose_card, warn_of_lost_gaps
 from ...tabular.profiling.column_types import CATEGORY
 from ...terminal.output import CommandOutput
 from ...text.errors import ControlError, Exit
@@ -136,7 +135,7 @@ def draft_card(
         schema["forecast"] = asdict(forecast)
     if table.definitions is not None:
         schema["definitions"] = asdict(table.definitions)
-    build = _prepare_builder(schema, table, network)
+    build = partial(build_task, network=network, now=int(time.time()), names=FLAGS)
     try:
         with _convert_draft_errors(out):
             proposed = msgspec.convert(schema, NewTask)
@@ -205,17 +204,6 @@ def draft_card(
         _describe_privacy(draft, network),
         [*warnings, *draft.warnings],
     )
-
-
-def _prepare_builder(
-    schema: dict[str, Any], table: TableSchema, network: NetworkView
-) -> Callable[[NewTask, TaskOptions], Draft]:
-    bounds = None
-    if KINDS[schema["model"]].is_summed and not all(
-        member.is_current for member in network.members
-    ):
-        bounds = with_secure_aggregation(schema | {"thresholds": {}}, table.profile, {})
-    return partial(build_task, network=network, now=int(time.time()), bounds=bounds, names=FLAGS)
 
 
 @contextmanager

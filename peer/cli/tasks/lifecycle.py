@@ -77,8 +77,6 @@ def start(name: str, is_sure: bool) -> None:
 @yes_option
 def close(name: str, is_sure: bool) -> None:
     """End TASK on all devices. They keep their models. Only its author can do this."""
-    from ...drafting.revision import warn_of_older_members
-
     out = get_output()
     control = Control.of(out.home)
     card = fetch_task(control, name)
@@ -90,9 +88,6 @@ def close(name: str, is_sure: bool) -> None:
     out.print_result(
         unwrap_response(answer) | {"closed": True},
         f"Closed {card.name}. Devices that have its model keep it.",
-    )
-    out.print_info(
-        *warn_of_older_members(unwrap_response(routes.STATUS.call(control)), unwrap_response(card))
     )
 
 
@@ -190,9 +185,7 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
         "classes": split_values(changes["classes"]),
         "categories": group_values(changes["categories"]),
     }
-    for field in ("privacy", "auto_tune", "has_gaps"):
-        if changes[field] is None:
-            del changes[field]  # The daemon of an earlier release rejects the field.
+    changes = {name: value for name, value in changes.items() if value is not None}
     preview = routes.REVISE_TASK.call(control, card.id, body=changes | {"is_preview": True})
     consent = "The other owners must accept it again: " + shlex.join(
         ["chinwag", "task", "accept", card.name]

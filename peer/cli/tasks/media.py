@@ -17,10 +17,8 @@ import msgspec
 from protocol.model_registry import KINDS
 
 from ...client import routes
-from ...client.responses import unwrap_response
 from ...client.sources import resolve_storable_source
-from ...drafting.network_view import NetworkView
-from ...feeds.media_datasets import EncodedDataset, choose_embedding
+from ...feeds.media_datasets import EncodedDataset, create_embedding
 from ...feeds.media_sources import CURRENT_LAYOUT, choose_layout, find_media_settings
 from ...feeds.storage import MediaSettings
 from ...learning.embeddings import NOUNS, Embedding, Medium, parse_embedding
@@ -133,12 +131,7 @@ def prepare_new_task(
     _reject_table_options(chosen, medium)
     examples.check()
     folder, name = choose_encoder(out, chosen.encoder, medium, is_sure=chosen.is_sure)
-    status = unwrap_response(routes.STATUS.call(Control.of(out.home)))
-    members = NetworkView.from_status(status).members
-    preprocessing = choose_embedding(folder, name, medium, examples.text_column, members)
-    if preprocessing.warning is not None:
-        out.note(f"warning: {preprocessing.warning}")
-    embedding = preprocessing.embedding
+    embedding = create_embedding(folder, name, medium, examples.text_column)
     _check_names(embedding)
     choice = _encode(out, examples, embedding, folder, chosen)
     training = choice.datasets[0]

@@ -216,11 +216,7 @@ def _warn_of_namesakes(out: CommandOutput, control: Control, name: str) -> None:
 def _choose_reference(control: Control, name: str, task_id: str) -> str:
     """Return a task's name for a suggested command, or its id if the name could be ambiguous."""
     namesakes = match_entries(routes.TASKS.call(control).tasks, name)
-    is_replacement = any(task.former_ids for task in namesakes)
-    is_ambiguous = len(namesakes) > 1 or (
-        is_replacement and not all(m.is_current for m in routes.STATUS.call(control).members)
-    )
-    return task_id[:8] if is_ambiguous else name
+    return task_id[:8] if len(namesakes) > 1 else name
 
 
 def _describe_publication(card: dict[str, Any], *, has_observed_ranges: bool) -> str:

@@ -22,13 +22,6 @@ than predict it.
 
 POLL_INTERVAL_S: Final = 0.2
 
-OLDER_DAEMON: Final = (
-    "The running daemon is of an earlier release, and cannot tell whether the others' model still "
-    "holds this device's rows. Restart it, and run `chinwag status`."
-)
-OLDER_REMOVED: Final = "The others' latest model does not contain this device's rows."
-OLDER_UNHEARD: Final = "No other participant has heard of this yet. Keep this device on."
-
 
 @dataclass(frozen=True, slots=True)
 class Removal:
@@ -86,7 +79,8 @@ def _may_change(status: TaskStatus | None, *, at_once: bool) -> bool:
 
 def _describe_task(card: Task, status: TaskStatus | None) -> Removal:
     if status is None or not status.withdrawal:
-        return _describe_older_status(card, status)
+        lines = [card.removal] if card.removal else []
+        return Removal(lines, False, card.removal, "chinwag status")
     withdrawal = status.withdrawal
     lines = list(filter(None, (withdrawal.finding, withdrawal.why)))
     if withdrawal.is_removed is not False:
@@ -94,19 +88,3 @@ def _describe_task(card: Task, status: TaskStatus | None) -> Removal:
     if status.contributors and status.coverage and status.coverage.summary:
         lines.append(f"Note: {status.coverage.summary}.")
     return Removal(lines, False, withdrawal.why, status.next or "chinwag status")
-
-
-def _describe_older_status(card: Task, status: TaskStatus | None) -> Removal:
-    """Report what the status of a daemon without the field `withdrawal` proves."""
-    lines = list(filter(None, (OLDER_DAEMON, card.removal)))
-    if status is None:
-        return Removal(lines, False, card.removal, "chinwag status")
-    is_gone = status.is_forgotten
-    if card.updates:
-        is_gone = bool(status.contributors) and not status.is_included
-    # Such a daemon overlooks earlier revisions and interrupted private training.
-    if is_gone and not card.former_ids and card.epsilon is None:
-        return Removal([OLDER_REMOVED], True, OLDER_REMOVED, "chinwag status")
-    if status.wait and status.wait.cause == "unheard":
-        lines.append(OLDER_UNHEARD)
-    return Removal(lines, False, card.removal, "chinwag status")

@@ -44,8 +44,7 @@ def decode_activities(
 
 def fetch_studies(control: Control) -> list[StudySummary]:
     """Fetch the descriptions of all studies."""
-    response = routes.STUDIES.call_if_served(control)
-    return response.studies if response else []
+    return routes.STUDIES.call(control).studies
 
 
 def resolve_activity(out: CommandOutput, control: Control, reference: str) -> Activity:

@@ -136,12 +136,8 @@ def _describe_forecast(
     out: CommandOutput, name: str, summary: ForecastSummary
 ) -> tuple[str, list[str]]:
     """Return a forecast's answer as the headline, and the lines that qualify it."""
-    from ..models.daemon_forecast import has_answer
     from ..models.forecast_answer import MAX_STATUS_SERIES, format_answers, format_warnings
-    from ..models.forecast_display import format_errors
 
-    if not has_answer(summary):
-        return format_errors(summary), []
     lines = format_answers(summary, MAX_STATUS_SERIES) + format_warnings(out, name, summary)
     if summary.series:
         return f"{len(summary.series):,} series", lines

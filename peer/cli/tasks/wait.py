@@ -126,8 +126,7 @@ def _read_source(control: Control, name: str, timeout_s: float) -> None:
         if error.exit == Exit.TIMEOUT:
             sentence = f"{card.name} is not ready after {format_duration(timeout_s)}: its data is still being read."
             raise ControlError(sentence, "chinwag status", Exit.TIMEOUT) from None
-        if error.exit != Exit.USAGE:  # The daemon of an earlier release lacks the route.
-            raise
+        raise
 
 
 def _fetch_renewed_status(control: Control, name: str, n_devices: int) -> TaskStatus:

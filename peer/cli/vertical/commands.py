@@ -16,7 +16,7 @@ from ...client.vertical import post_vertical
 from ...local_api.api_client import Control
 from ...terminal.output import get_output
 from ...terminal.short_form import format_request
-from ...terminal.vertical_tasks import describe_request, format_offer
+from ...terminal.vertical_tasks import format_offer
 from ...text.errors import ControlError, Exit
 from ..datasets.options import column_type_option, resolve_table, sheet_option
 from ..root_command import Command, yes_option
@@ -127,10 +127,8 @@ def answer(name: str, decline: bool, is_sure: bool) -> None:
             result, f"Declined. {task.parties[0].name} receives no scores for these rows."
         )
         return
-    if task.request_form:
-        out.print_info(*format_request(out, task.request_form), "")
-    else:  # The daemon is that of an earlier release.
-        out.print_info(describe_request(task, request))
+    assert task.request_form
+    out.print_info(*format_request(out, task.request_form), "")
     require_consent(out, is_sure, "Disclose a rounded score for each of these rows?")
     result = post_from_cli(f"/tasks/{task.id}/answer", digest=request.digest)
     out.print_result(

@@ -150,11 +150,7 @@ def accept_vertical_task(
 def _format_consent_request(
     out: CommandOutput, task: VerticalTaskStatus, source: str, reuses_identifiers: bool
 ) -> list[str]:
-    if not task.form:  # The daemon is that of an earlier release.
-        fields = unwrap_response(task)
-        return format_vertical_card(
-            out, view_response(fields | {"source": source}), reuses_identifiers=reuses_identifiers
-        )
+    assert task.form
     lines = [*(task.notes or ()), f"Training takes {describe_cost(task)}."]
     if reuses_identifiers:
         lines.append(f"{out.bad('warning')}: {task.reuse_warning}")
@@ -196,12 +192,13 @@ def predict_jointly(
     from ..models.input_source import open_source
 
     reject_horizontal_options((*TABLE_PARAMETERS, "name", "target", "form", "probabilities"))
-    # An older daemon rejects fields that it does not know.
-    extra = {"probabilities": True} if probabilities else {}
     out = get_output()
     with open_source(file, sheet) as source:
         response = post_from_cli(
-            f"/tasks/{task.id}/predict", source=resolve_source(source), timezone=timezone, **extra
+            f"/tasks/{task.id}/predict",
+            source=resolve_source(source),
+            timezone=timezone,
+            probabilities=probabilities,
         )
         result = read_predictions(response, require_all=require_all)
         _write_predictions(source, task.join_on, result, target, form)

@@ -31,7 +31,6 @@ from protocol.custom_models.messages import (
     RoundSummary,
 )
 from protocol.custom_models.reduce_scatter import (
-    DIRECT_ROUNDS,
     MaskStream,
     OutgoingChunk,
     ReduceScatter,
@@ -74,7 +73,7 @@ class Aggregation:
     either `result` or `failure`.
 
     `context` is any further data on which the members must agree. It enters the session id, and
-    so does `is_precise`, which is true if they all have the capability `precise-rounds`.
+    so does `is_precise`, which is true for the rounds of SPEC 14.3.9 and false for an app's steps.
     """
 
     def __init__(
@@ -92,7 +91,6 @@ class Aggregation:
         self.roster = roster
         self.summed = update
         """This device's input to the sum."""
-        self.is_precise = is_precise
         self._wide_blocks: list[tuple[int, slice]] = []
         if is_precise:
             context += PRECISE_ROUNDS.encode()
@@ -107,9 +105,7 @@ class Aggregation:
         self._links = {
             member: self._channel.links[member] for member in self.members if member != owner.me
         }
-        self._direct = [
-            member for member, link in self._links.items() if link.supports(DIRECT_ROUNDS)
-        ]
+        self._direct = list(self._links)
         self._total = update.delta.words
         """The summed words. They replace those of the update unless it is needed afterwards."""
         self._scales = update.delta.scales

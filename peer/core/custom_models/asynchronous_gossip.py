@@ -289,13 +289,12 @@ class AsynchronousGossip(RoundProtocol):
         return {peer: status for peer, status in peers if status.digest == self._digest}
 
     def _find_pair_partner(self) -> PeerId | None:
-        """Return the only other device that trains, unless there may be more beyond the neighbours.
-
-        A released peer does not wait for this device, and so is no such partner.
+        """Return the only other device that trains, unless there may be more beyond the
+        neighbours.
         """
         trainers = self._list_trainers()
         active = [peer for peer, status in trainers.items() if status.phase != "idle"]
-        if len(active) != 1 or not self.channel.is_paced(active[0]):
+        if len(active) != 1:
             return None
         if any(self._list_distant(status) for status in trainers.values()):
             return None

@@ -24,7 +24,6 @@ import numpy as np
 from protocol.custom_models.app_steps import StepRequest
 from protocol.custom_models.gossip_messages import PayloadRequest
 from protocol.custom_models.messages import (
-    CONTROL_VARIATES,
     CUSTOM,
     ModelRefusal,
     ModelRequest,
@@ -223,10 +222,8 @@ class RoundProtocol(ABC):
             return []
         return [
             peer
-            for peer, link in self.channel.links.items()
-            if peer not in self._best_answers
-            and self.transfers.is_available(peer)
-            and link.supports(CONTROL_VARIATES)
+            for peer in self.channel.links
+            if peer not in self._best_answers and self.transfers.is_available(peer)
         ]
 
     def _accept_best(self, peer: PeerId, model: Checkpoint) -> bool:

@@ -50,10 +50,7 @@ from .metric_averages import read_metrics
 from .weight_anchor import WeightAnchor, sum_squares
 
 GAIN: Final = 0.4
-UNPACED_GAIN: Final = 0.25
-"""The fraction of an exchange's step that the control variate absorbs. The second applies if a side
-does not state the age of its update.
-"""
+"""The fraction of an exchange's step that the control variate absorbs."""
 
 WARM_UP_ROUNDS: Final = 6
 """The rounds over which the gain rises to its full value. Early updates shrink quickly, so their
@@ -82,9 +79,9 @@ At rest the two norms are equal. When a schedule lowers the learning rate, the c
 has the size of the earlier updates, and would lead the model to the data of the other devices.
 """
 
-CORRECTED_EXCHANGES: Final = 8
-"""The number of exchanges after an update that change the control variates, if a side does not
-state the update's age. Later ones only average.
+INITIAL_EXCHANGES: Final = 8
+"""The exchanges that a device without an update reports. It is not 0, which means that an update
+has yet to be exchanged.
 """
 
 STALE_ROUNDS: Final = 5
@@ -136,7 +133,7 @@ class Replica:
         self.metrics: MetricAverage | None = None
         self._layout = layout
         self._is_weighted = settings.weighting == "examples"
-        self._exchanges = CORRECTED_EXCHANGES
+        self._exchanges = INITIAL_EXCHANGES
         self._age = RELAY_AGE
         self._resets = 0
         self._reset_after_round = math.inf
@@ -292,20 +289,15 @@ def _is_stale(own: ExchangeHeader, other: ExchangeHeader) -> bool:
     return other.round - own.round > limit
 
 
-def _is_paced(own: ExchangeHeader, other: ExchangeHeader) -> bool:
-    return own.age is not None and other.age is not None
-
-
 def _fade_weight(own: ExchangeHeader, other: ExchangeHeader) -> float:
     """Return the weight of `own` in an exchange with `other`."""
-    if own.age is None or other.age is None:
-        return own.weight
-    if own.age >= RELAY_AGE:
+    age = own.age or 0
+    if age >= RELAY_AGE:
         return 0.0
     lag = max(other.round - own.round, 0)
-    if own.age == 0:
+    if age == 0:
         return own.weight * FREE_LAG / max(lag, FREE_LAG)
-    return own.weight * FADE ** (min(own.age + lag, RELAY_AGE) - 1)
+    return own.weight * FADE ** (min(age + lag, RELAY_AGE) - 1)
 
 
 def _compute_fraction(own: ExchangeHeader, other: ExchangeHeader) -> float:
@@ -325,8 +317,6 @@ def _compute_fraction(own: ExchangeHeader, other: ExchangeHeader) -> float:
 
 
 def _compute_gain(own: ExchangeHeader, other: ExchangeHeader) -> float:
-    if not _is_paced(own, other):
-        return UNPACED_GAIN
     return GAIN * min(1, min(own.round, other.round) / WARM_UP_ROUNDS)
 
 
@@ -334,6 +324,4 @@ def _is_corrected(own: ExchangeHeader, other: ExchangeHeader) -> bool:
     """Return True if an exchange changes the control variates. Both sides get the same answer."""
     if _is_stale(own, other) or _is_stale(other, own) or own.resets != other.resets:
         return False
-    if not _fade_weight(own, other) or not _fade_weight(other, own):
-        return False
-    return _is_paced(own, other) or max(own.exchanges, other.exchanges) < CORRECTED_EXCHANGES
+    return _fade_weight(own, other) > 0 and _fade_weight(other, own) > 0

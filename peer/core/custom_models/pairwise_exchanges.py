@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from protocol.custom_models.gossip_messages import (
@@ -125,8 +125,6 @@ class Exchanges:
         alike = [other for other in self._open.values() if other.upload is not None]
         alike = [other for other in alike if other.is_background == exchange.is_background]
         exchange.header = self._replica.describe(concurrent=1 + len(alike))
-        if not self._channel.is_paced(link.peer):
-            exchange.header = replace(exchange.header, age=None)
         exchange.offered_at = now
         # Both sides derive the same seed, so most of their rounding errors cancel.
         seed = int.from_bytes(request.xid) ^ int.from_bytes(exchange.download.xid)

@@ -7,11 +7,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from protocol.custom_models.app_steps import APPS
 from protocol.custom_models.messages import (
-    CONTROL_VARIATES,
     CUSTOM,
-    PACED_GOSSIP,
     ModelRefusal,
     RunStatus,
     RunWithdrawal,
@@ -59,14 +56,6 @@ class Channel:
         device's owner allows sharing.
         """
         links = self.extension.links
-        capability = None
-        if self._run.definition.app is not None:
-            capability = APPS
-        elif self._run.definition.needs_control_variates_capability:
-            capability = CONTROL_VARIATES
-        if capability is not None:
-            # Other peers could not decode the status of such a task.
-            links = {link.id: link for link in links.values() if link.supports(capability)}
         self._allowed = {
             link.id for link in links.values() if link.peer and self._may_share(link.peer, now)
         }
@@ -110,10 +99,6 @@ class Channel:
     def is_training(self, peer: PeerId) -> bool:
         """Return True if a connected participant's script runs and has not finished."""
         return peer in self.peers and self.peers[peer].phase not in ("idle", "finished")
-
-    def is_paced(self, peer: PeerId) -> bool:
-        """Return True if a participant has the capability `paced-gossip`."""
-        return self.links[peer].supports(PACED_GOSSIP)
 
     def is_listed(self, peer: PeerId) -> bool:
         """Return True if a device's signed record says that it takes part in the task."""

@@ -10,11 +10,11 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from protocol.custom_models.messages import MAX_CONTRIBUTORS, PRECISE_ROUNDS, Roster
+from protocol.custom_models.messages import MAX_CONTRIBUTORS, Roster
 from protocol.custom_models.task_definition import MAX_8_BIT_ROSTER, OPTIMIZER_SLOTS
 from protocol.membership.identity import PeerId
 
-from ...learning.custom_models.optimizers import apply_outer_step, apply_precise_step
+from ...learning.custom_models.optimizers import apply_precise_step
 from ...learning.custom_models.weight_updates import Weights
 from ...status.task_records import DeviceShare, DeviceState
 from ..events import Action, Seconds
@@ -117,9 +117,7 @@ class SynchronousProtocol(RosterProtocol):
         update = self.update
         if self.settings.control_variates:
             update = self._stand_in.correct(update, self.run.checkpoint.state[0], roster)
-        others = [PeerId(member) for member in roster.members if member != self.me]
-        is_precise = all(self.channel.links[peer].supports(PRECISE_ROUNDS) for peer in others)
-        return Aggregation(self, roster, update, now, is_precise=is_precise)
+        return Aggregation(self, roster, update, now, is_precise=True)
 
     # Catching up
 
@@ -175,10 +173,7 @@ class SynchronousProtocol(RosterProtocol):
         (progress, mean), before = attempt.result, self.run.checkpoint
         self._keep_if_best(progress)
         state = before.state.copy() if before.readers else before.state
-        if attempt.is_precise:
-            apply_precise_step(self.layout, self.settings, state, mean, progress)
-        else:
-            apply_outer_step(self.layout, self.settings, state, mean, before.progress.round)
+        apply_precise_step(self.layout, self.settings, state, mean, progress)
         self._mark_stragglers(self._list_outstanding(self._find_ready_peers()))
         self._attempt = self.update = self.run.notice = None
         for member in attempt.members:

@@ -40,7 +40,6 @@ LINK_SYMPTOMS: Final = frozenset(
         WaitCause.FAILED,
         WaitCause.FORMING,
         WaitCause.FEW_PEERS,
-        WaitCause.FROZEN,
         WaitCause.ALONE,
         WaitCause.LEFT_OUT,
         WaitCause.ROUND,
@@ -57,7 +56,6 @@ SHORTAGES: Final = frozenset(
         WaitCause.QUORUM,
         WaitCause.GROUP_QUORUM,
         WaitCause.FEW_PEERS,
-        WaitCause.FROZEN,
         WaitCause.ALONE,
     }
 )

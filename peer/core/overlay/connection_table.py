@@ -8,9 +8,7 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from protocol.backward_compat import LATER_CARDS, is_legacy_compatible
 from protocol.capabilities import Greeting
-from protocol.cards.compatible_revisions import is_withheld
 from protocol.cards.tasks import TASK
 from protocol.connection import Connection
 from protocol.exchange import MAX_STRAY_BYTES
@@ -90,17 +88,6 @@ class Link:
     def supports(self, capability: str) -> bool:
         """Return True if the remote peer has advertised a capability."""
         return self.hello is not None and capability in self.hello.capabilities
-
-    def can_decode(self, kind: str, card: bytes) -> bool:
-        """Return True if the remote peer's software version can decode this signed document.
-
-        Older versions treat newer formats as protocol violations (SPEC 6.4.5).
-        """
-        if self.hello is None:
-            return False
-        if LATER_CARDS not in self.hello.capabilities:
-            return is_legacy_compatible(kind, card)
-        return not is_withheld(kind, card, self.hello.capabilities)
 
 
 class Links:
@@ -246,22 +233,22 @@ class Links:
         return Send(link.id, link.connection.send(message))
 
     def send_cards(self, link: Link, kind: str, cards: Iterable[bytes]) -> list[Action]:
-        """Send signed peer records, revocations or task definitions to a peer, skipping those that
-        it cannot decode or may not see.
+        """Send signed peer records, revocations or task definitions to a peer, unless it may
+        not see them.
         """
         if kind == TASK and self.is_guest(link):
             return []
-        supported = [card for card in cards if link.can_decode(kind, card)]
+        cards = tuple(cards)
         if kind == RECORD:
             return [
-                self.send_message(link, Records(cards=tuple(supported[k : k + MAX_CARDS])))
-                for k in range(0, len(supported), MAX_CARDS)
+                self.send_message(link, Records(cards=cards[k : k + MAX_CARDS]))
+                for k in range(0, len(cards), MAX_CARDS)
             ]
         return [
             self.send_message(
                 link, Revocation(card=card) if kind == REVOCATION else TaskCard(card=card)
             )
-            for card in supported
+            for card in cards
         ]
 
     def broadcast_card(self, kind: str, card: bytes, *, but: Link | None = None) -> list[Action]:

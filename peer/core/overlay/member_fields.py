@@ -42,6 +42,7 @@ class MemberFields(SoftwareFields):
     is_capable: bool
     is_current: bool
     capabilities: list[str]
+    lacks: list[str]
     may_invite: bool
 
 

@@ -99,7 +99,7 @@ class MembershipCommands(Extension):
     def _keep(self, peer: PeerId, name: str) -> list[Action]:
         actions = self._membership.dismiss_pending(peer)
         if self._membership.is_withheld(peer):
-            # A founder with an older release never tells of its decision.
+            # A founder without `settled-revocations` never tells of its decision.
             actions += self._membership.settle(self._membership.register.list_cards_against(peer))
         if not actions:
             return _refuse(f"no revocation of {name} waits for your decision")

@@ -489,20 +489,18 @@ class View:
         """Return the ids of the other participants in a task, including lost ones."""
         return [partner.peer for partner in self.partners(task, with_lost=True)]
 
-    def sample(self, peer: PeerId, can_decode: Callable[[bytes], bool]) -> list[bytes]:
+    def sample(self, peer: PeerId) -> list[bytes]:
         """Return a random sample of live neighbours' signed advertisements, from which `peer` can
         discover other members.
-
-        `can_decode` filters out the formats that `peer` cannot read.
         """
         heard = [
             n
             for n in self.neighbours.values()
-            if n.last_heard is not None and n.card and not n.is_lost and can_decode(n.card)
+            if n.last_heard is not None and n.card and not n.is_lost
         ]
         chosen = self._random.sample(heard, min(SAMPLE, len(heard))) if heard else []
         own = self.neighbours.get(peer)
-        if own is not None and own.card and own not in chosen and can_decode(own.card):
+        if own is not None and own.card and own not in chosen:
             chosen[SAMPLE - 1 :] = [own]
         return [n.card for n in chosen if n.card]
 

@@ -82,7 +82,7 @@ class RecordOffers(Extension):
 
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
         assert link.peer is not None
-        sample = self.context.view.sample(link.peer, lambda card: link.can_decode(RECORD, card))
+        sample = self.context.view.sample(link.peer)
         # Queued records are about to be disseminated, unless their authors replace them first.
         # The neighbour's own record cannot wait, because it may reveal a clone.
         settled = [card for card in sample if not self._dissemination.is_queued(card)]

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterable, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from protocol.membership.identity import PeerId
 from protocol.messages import Message
@@ -26,7 +26,6 @@ from protocol.release_rule.statements import (
     Statement,
     Statements,
     Status,
-    Version,
     get_scope,
 )
 from protocol.secagg.session_state import Holdouts
@@ -46,6 +45,7 @@ from .approval_notices import ApprovalNotices
 from .blocking_reasons import LedgerReporter
 from .checked_release import check_and_record
 from .class_revisions import find_successors
+from .history_import import HistoryImport
 from .interrupted_versions import InterruptedVersions
 from .jobs import CompareRows, DeleteCopies, LoadLegacyRows, RelatedScopes, RowsCompared
 from .ledger import DatasetLedger
@@ -74,19 +74,6 @@ REFUSED: Final = "the release rule refused the input"
 """The beginning of the reason with which a session is aborted if the check refuses it."""
 
 
-class HistoryMigration(Protocol):
-    """Imports the contributions that release 0.2.0 recorded. No rows are compared before it has
-    finished.
-    """
-
-    @property
-    def is_migrated(self) -> bool: ...
-
-    def start_migration(self) -> list[Action]: ...
-
-    def import_history(self, opened: Trained) -> list[Action]: ...
-
-
 class LedgerCoordinator(Extension):
     """Runs the planner for each task and study, issues its permits, and commits them through the
     check.
@@ -108,17 +95,12 @@ class LedgerCoordinator(Extension):
         self._wanted: set[PeerId] = set()
         self.studies_with_data: set[bytes] = set()
         """The studies to which this device contributes rows. Their members keep this up to date."""
+        self._history_import = HistoryImport(self.state, saved)
         self._reporter = LedgerReporter(self.state)
         self._notices = ApprovalNotices(self.state)
         self._interrupted = InterruptedVersions(self.state)
         self.open_revisions = OpenRevisionGuard(self.state)
         context.gate.is_held = self.open_revisions.is_held
-
-    def attach_migration(self, migration: HistoryMigration) -> None:
-        """Set the component that imports the history of release 0.2.0. Call this before the first
-        event.
-        """
-        self._migration = migration
 
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
         return self.state.statements.on_link_up(link, now)
@@ -230,15 +212,6 @@ class LedgerCoordinator(Extension):
         state.running = None
         state.failure = reason
         self.state.is_dirty = True
-
-    def record_unplanned(
-        self, scope: bytes, view: str, version: Version, *, is_repeatable: bool
-    ) -> list[Action]:
-        """Record a contribution under the policy of release 0.2.0. `is_repeatable` is True if
-        `view` holds exactly its rows.
-        """
-        self.state.datasets.add_release(scope, view, version, is_repeatable=is_repeatable)
-        return self._refresh(self._now)
 
     def may_omit(self, scope: bytes, peers: Iterable[bytes]) -> bool:
         """Return True if a study may ask a further question of its frozen rows without `peers`."""
@@ -437,8 +410,8 @@ class LedgerCoordinator(Extension):
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         if isinstance(result.job, LoadLegacyRows):
-            self.state.is_dirty = True
-            return self._migration.import_history(result)
+            self._history_import.import_history(result)
+            return self._refresh(now)
         if isinstance(result.job, CompareRows):
             self.state.is_dirty = True
             return self._store_comparison(self.state.scopes[result.task], result, now)
@@ -473,11 +446,7 @@ class LedgerCoordinator(Extension):
         self.state.is_dirty = False
         self.state.absences, self._due = self.state.statements.get_absences(now)
         before = [state.permit for state in self.state.scopes.values()]
-        planned = [
-            state
-            for _, state in sorted(self.state.scopes.items())
-            if state.status != Status.UNPLANNED
-        ]
+        planned = [state for _, state in sorted(self.state.scopes.items())]
 
         # A request can begin a waiver, which changes an account and thereby the decisions.
         has_changed = True
@@ -610,7 +579,7 @@ class LedgerCoordinator(Extension):
         """Return True if an account may be announced now, and log any new disclosure."""
         dataset = self.state.datasets.get(account.scopes[0])
         states = self.state.list_scopes(dataset)
-        is_needed = any(state.status in (*ACTIVE, Status.UNPLANNED) for state in states)
+        is_needed = any(state.status in ACTIVE for state in states)
         if not is_needed and any(state.is_away for state in states):
             # The others treat this device as switched off, so the account can wait for its return.
             return False
@@ -658,20 +627,15 @@ class LedgerCoordinator(Extension):
         """Return a trainer job for each scope whose rows have not been compared with the present
         ledger.
         """
-        if not self._migration.is_migrated and any(
+        if not self._history_import.is_finished and any(
             state.status == Status.READY for state in self.state.scopes.values()
         ):
-            return self._migration.start_migration()
+            return self._history_import.start()
         jobs: list[Action] = []
         for scope, state in self.state.scopes.items():
             self._wake_at(state.retry_at, now)
             is_due = not state.is_compared or now >= state.retry_at
-            if (
-                state.view
-                and state.status in (Status.READY, Status.UNPLANNED)
-                and is_due
-                and state.comparing is None
-            ):
+            if state.view and state.status == Status.READY and is_due and state.comparing is None:
                 state.comparing = ComparisonKey(state.view, state.dataset.revision)
                 jobs.append(Train(TaskId(scope), self._build_comparison(state, state.view)))
         return jobs
@@ -688,7 +652,7 @@ class LedgerCoordinator(Extension):
                 for permit in (other.running, *other.issued.values())
                 if permit is not None
             ]
-            if other.status in (Status.READY, Status.UNPLANNED):
+            if other.status == Status.READY:
                 in_use.append(other.view)
             elif other.status in (Status.LEFT, Status.FROZEN) and other.compared is not None:
                 idle[scope] = other.compared.view

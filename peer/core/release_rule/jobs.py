@@ -11,7 +11,7 @@ from ..jobs import Job, JobDone, JobResult, RowsOpened
 
 
 class LoadLegacyRows(Job[RowsOpened], frozen=True):
-    """Read the rows of a task of release 0.2.0 once, to migrate its history."""
+    """Read the rows of a task once, to import the history that release 0.2.0 has stored."""
 
 
 class RelatedScopes(JobResult, frozen=True):

@@ -10,7 +10,6 @@ from protocol.membership.identity import PeerId
 from protocol.release_rule.absence_planner import plan_aggregate
 from protocol.release_rule.plans import ACTIVE, Cause, Role
 from protocol.release_rule.statements import Status, get_owner
-from protocol.secagg.attendance import ABSENT_DEVICES
 from protocol.secagg.groups import is_in_group
 from protocol.secagg.session import REFUSED_BY_POLICY
 
@@ -222,23 +221,10 @@ class WaitFinder:
 
     def _await_approval(self, peers: list[PeerId]) -> Wait:
         names = self._name(peers)
-        uninformed = self._name(filter(self._is_uninformed, peers))
-        wait = Wait(
-            WaitCause.APPROVAL, names, action=Remedy(RemedyKind.APPROVE, names), others=uninformed
-        )
+        wait = Wait(WaitCause.APPROVAL, names, action=Remedy(RemedyKind.APPROVE, names))
         if self._decision.can_use_fresh_rows:
             return self._add_batch(wait)
         return wait
-
-    def _is_uninformed(self, peer: PeerId) -> bool:
-        """Return True if this device's offer is withheld from a connected device, because release
-        0.3.0 cannot decode it.
-        """
-        offer = self._offers.get(self._context.me)
-        if offer is None or offer.attendance is None:
-            return False
-        links = self._context.links.get_established(peer)
-        return not all(link.supports(ABSENT_DEVICES) for link in links)
 
     def _await_corrections(self) -> Wait | None:
         """Return the wait for online devices that sit out until their owners approve, or None if
@@ -303,7 +289,7 @@ class WaitFinder:
         if not offline:
             return self._await_removal(names)
         awaited = self._name(offline)
-        # A device that is connected but takes no part in the ledger runs a release without it.
+        # A device that is connected but takes no part in the ledger lacks secure aggregation.
         outdated = self._name(filter(self._context.view.is_linked, offline))
         if outdated:
             action = Remedy(RemedyKind.UPDATE, outdated)

@@ -22,7 +22,6 @@ from protocol.release_rule.statements import (
     open_statement,
 )
 from protocol.release_rule.waivers import WaiverGraph
-from protocol.secagg.attendance import ABSENT_DEVICES
 from protocol.signed_envelopes import sign_card
 from protocol.wire import WireError
 
@@ -317,19 +316,8 @@ class StatementGossip:
         for link in links:
             if link.id not in self._context.links or link.hello is None:
                 continue
-            readable = messages
-            if not link.supports(ABSENT_DEVICES):
-                readable = list(_batch(filter(_predates_attendance, cards)))
-            actions += [self._extension.send(link, message) for message in readable]
+            actions += [self._extension.send(link, message) for message in messages]
         return actions
-
-
-def _predates_attendance(card: bytes) -> bool:
-    """Return True if release 0.3.0 can decode a statement. It closes the connection on a field that
-    it does not know.
-    """
-    offer = open_statement(card)[1].offer
-    return offer is None or offer.attendance is None
 
 
 def _batch(cards: Iterable[bytes]) -> Iterator[Statements]:

@@ -176,16 +176,7 @@ class LedgerTasks:
         permit = state.running or state.permit
         previous = self._states.get(scope)
         if previous is None:
-            previous = ParticipantState(
-                (self._ledger.context.me,),
-                task.quorum,
-                task.colluders,
-                0,
-                0,
-                None,
-                False,
-                needs_permit=True,
-            )
+            previous = ParticipantState((self._ledger.context.me,), task.quorum, highest=0, known=0)
         heard = max(min(state.latest, highest - 1), part.group_totals.highest_number)
         if (
             permit is None
@@ -204,7 +195,6 @@ class LedgerTasks:
             members=members,
             highest=highest,
             known=part.number,
-            is_owed=bool(digest),
             heard=heard,
             group=part.group,
             permit=digest,

@@ -15,10 +15,9 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 from protocol.exchange import Refusal, SendMessage, SendPayload, Subject
 from protocol.membership.identity import PeerId
 from protocol.messages import Message
-from protocol.model_registry import KINDS
 from protocol.release_rule.plans import Role
 from protocol.release_rule.statements import Status
-from protocol.secagg.cohort import Cohort, ParticipantState
+from protocol.secagg.cohort import Cohort
 from protocol.secagg.groups import ROOT_GROUP
 from protocol.secagg.masking import FixedPointVector, hash_arrays
 from protocol.secagg.session import (
@@ -41,8 +40,6 @@ from ..notifications import SumAborted, SumAdded, SumEntered, TaskChanged
 from ..overlay.connection_table import Link
 from ..persisted_records import Saved
 from ..protocol_extension import NodeContext
-from ..release_rule.legacy_task_status import find_legacy_wait
-from ..release_rule.legacy_tasks import LegacyTasks
 from ..release_rule.task_adapter import NO_LEDGER_STATUS, LedgerTasks, get_scope_status
 from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import EPOCH_SLACK_S, Participation
@@ -109,8 +106,6 @@ class SecAggCoordinator:
     def attach_ledger(self, ledger: LedgerCoordinator, saved: Saved) -> None:
         """Set the ledger, which applies the release rule. Call this before the first event."""
         self.ledger, self._ledger_tasks = ledger, LedgerTasks(ledger, self._tasks)
-        self.legacy = LegacyTasks(ledger, self._tasks, saved)
-        ledger.attach_migration(self.legacy)
         self.terms = SessionTerms(ledger.context, ledger.state, saved)
 
     def attach_group_runs(self, group_runs: GroupRuns) -> None:
@@ -206,11 +201,10 @@ class SecAggCoordinator:
         """
         if not isinstance(part := participation.statistics, SecureStatistics):
             return []
+        if not participation.task.uses_ledger:
+            return self._ledger_tasks.delete_unused_copies(participation)
         self._now = now
-        advance = (
-            self._advance_with_ledger if participation.task.uses_ledger else self._advance_legacy
-        )
-        actions = advance(participation, part, now)
+        actions = self._advance_session(participation, part, now)
         is_idle = not self._is_in_session(participation)
         if is_idle and (records := self.terms.take_writes(participation, now)):
             actions.append(Persist(tuple(records)))
@@ -233,26 +227,6 @@ class SecAggCoordinator:
         if self._is_in_session(participation):
             return False
         return self.terms.find_denial(participation, now) is not None
-
-    def _advance_legacy(
-        self, participation: Participation, part: SecureStatistics, now: Seconds
-    ) -> list[Action]:
-        state = self._build_legacy_state(participation, part, now)
-        task, run = participation.task, self.get_run(participation.task_id)
-        if part.is_aggregated and part.is_aggregating and run is not None and not run.is_computing:
-            part.is_aggregating = False  # The aggregate was already fetched from a neighbour.
-            return self._apply_effects(self._sums.finish(participation.task_id, now), now)
-        if (
-            part.is_aggregating
-            and part.contributions.epoch is None
-            and not KINDS[task.model].is_one_sum
-        ):
-            part.is_aggregating = False  # The next step would use different data from the first.
-            return self.abort(participation.task_id, "its rows changed", now)
-        if state is not None and self._must_sit_out(participation, now):
-            return []
-        effects = self._sums.update_participant(participation.task_id, state, now)
-        return self._apply_effects(effects, now) + self._submit_scores(participation, part, now)
 
     def get_run(self, task: TaskId) -> TaskRun | None:
         """Return the task's training run, or None if it has no running secure aggregation
@@ -287,25 +261,19 @@ class SecAggCoordinator:
             return participation.on_job_done(event, now) + self.abort(task, output.reason, now)
         part = participation.statistics
         assert isinstance(part, SecureStatistics)
-        history_records = (
-            *charges,
-            *(part.contributions.mark_aggregated() if run.has_total else ()),
-        )
         if isinstance(output, Step):
-            history_records += tuple(run.retain(output, self.ledger.state.offers.get(task, {})))
+            retained = (*charges, *run.retain(output, self.ledger.state.offers.get(task, {})))
             effects = self._sums.contribute(
                 task, output.part, run.assign_number(output), output.point, output.values, now
             )
             return [
-                *([Persist(history_records)] if history_records else []),
+                *([Persist(retained)] if retained else []),
                 *self._apply_effects(effects, now),
             ]
         part.is_aggregating = False
         self._failed_at.pop(task, None)
         self._noisy_tasks.furthest_runs.pop(task, None)
         name, records = run.store(output, now)
-        if not participation.task.uses_ledger:
-            return self._publish(participation, run, name, [*history_records, *records], now)
         self.ledger.complete(
             task, run.cohort.number, is_left_out="local/is_left_out" in output.arrays
         )
@@ -352,16 +320,9 @@ class SecAggCoordinator:
         """Allow the other devices to recompute a task's aggregate without this device, although the
         difference may reveal its data.
         """
-        participation = self._tasks.get(task)
-        if (
-            participation is None
-            or participation.task.uses_ledger
-            or self.legacy.shares_protected_rows(participation)
-        ):
-            if self.ledger.state.is_included(task):
-                return self.approve_in_advance(task, now)
-            return []
-        return self._apply_effects(self._sums.leave(task), now)
+        if self.ledger.state.is_included(task):
+            return self.approve_in_advance(task, now)
+        return []
 
     def approve_in_advance(self, task: TaskId, now: Seconds) -> list[Action]:
         """Record the owner's consent to expose this device's rows to differencing if the task's
@@ -393,17 +354,9 @@ class SecAggCoordinator:
         """Return the waits that secure aggregation causes. `is_running` is True if nothing on this
         device stops the task.
         """
-        if not participation.task.has_private_sums:
+        if not participation.task.uses_ledger:
             return []
         waits = [_find_training_wait(participation, self.get_run(participation.task_id))]
-        if not participation.task.uses_ledger:
-            if is_running:
-                shortfall = self._sums.get_shortfall(participation.task_id)
-                waits.append(
-                    find_legacy_wait(self.ledger.context, self.legacy, participation, shortfall)
-                )
-            return waits
-
         block = None
         if participation.denial is None:  # Otherwise the owner's own terms are the reason to show.
             block = self._ledger_tasks.find_block(participation, now)
@@ -448,7 +401,7 @@ class SecAggCoordinator:
 
     # Internals
 
-    def _advance_with_ledger(
+    def _advance_session(
         self, participation: Participation, part: SecureStatistics, now: Seconds
     ) -> list[Action]:
         """Start or join a task's secure aggregation if the release rule permits it, or abort it on
@@ -477,13 +430,13 @@ class SecAggCoordinator:
         )
         must_wait = self._is_disputed(task, now) or self._must_sit_out(participation, now)
         if state is not None and must_wait:
-            state = replace(state, permit=None, is_owed=False)
+            state = replace(state, permit=None)
         if (
             state is not None
             and state.permit is not None
             and not self._may_form_session(participation, now)
         ):
-            state = replace(state, permit=None, is_owed=False)
+            state = replace(state, permit=None)
         actions += self._apply_effects(self._sums.update_participant(task, state, now), now)
         if self.get_schedule(participation) is None:
             # A run over groups has its own deadline for a group that does not form.
@@ -592,30 +545,6 @@ class SecAggCoordinator:
             return []
         return [run.finish_early()]
 
-    def _build_legacy_state(
-        self, participation: Participation, part: SecureStatistics, now: Seconds
-    ) -> ParticipantState | None:
-        """Return the participants and contribution history that secure aggregation needs for a task
-        in the format of Chinwag 0.2.0.
-
-        Return None if this device cannot contribute now.
-        """
-        if (
-            not participation.would_contribute
-            or participation.sharing.has_ended(now)
-            or part.contributions.own is None
-            or not part.is_taking_part
-        ):
-            return None
-        members = self.grouping.members(participation, part, now)
-        part.is_left_out = self._me not in members
-        if part.is_left_out:
-            return None
-        floor = self._get_floor(participation, part)
-        return self.legacy.build_state(
-            participation, part, members, floor, _get_highest_number(participation, now)
-        )
-
     def _get_floor(self, participation: Participation, part: SecureStatistics) -> int:
         """Return the minimum number of devices required in this device's secure aggregation group
         for a task.
@@ -673,11 +602,8 @@ class SecAggCoordinator:
         admission = self.terms.begin(participation, cohort.members, now)
         if isinstance(admission, DenialReason):
             return self.abort(participation.task_id, "this device withdrew", now)
-        if agreed.permit is not None:
-            actions = self.ledger.commit(agreed.task, agreed.permit, cohort.members, announce=False)
-            permit = self.ledger.state.scopes[agreed.task].running
-        else:
-            actions, permit = self.legacy.commit(participation, part, agreed), None
+        actions = self.ledger.commit(agreed.task, agreed.permit, cohort.members, announce=False)
+        permit = self.ledger.state.scopes[agreed.task].running
         if (
             actions is not None
             and permit is not None
@@ -689,10 +615,10 @@ class SecAggCoordinator:
                 self._sums, permit.carry, now
             )
             return [*actions, *self._apply_effects(effects, now)]
-        if actions is None or part.contributions.own is None:
+        if actions is None or permit is None or part.contributions.own is None:
             reason = self.ledger.get_refusal(agreed.task) or "its rows changed"
             return [*(actions or ()), *self.abort(participation.task_id, reason, now)]
-        is_new = agreed.is_new if permit is None else permit.role == Role.NEW
+        is_new = permit.role == Role.NEW
         notice = SumEntered(participation.task.name, cohort.number, len(cohort.members), is_new)
         run = self._runs[participation.task_id] = TaskRun(
             self._me,
@@ -700,24 +626,22 @@ class SecAggCoordinator:
             cohort,
             permit,
             self._gate.budgets.get_spent(agreed.task),
-            may_sit_out=permit is not None
-            and self.ledger.state.scopes[agreed.task].reserved_version is not None,
+            may_sit_out=self.ledger.state.scopes[agreed.task].reserved_version is not None,
         )
         self._interrupted_at.pop(participation.task_id, None)
-        contribution = Persist(part.begin_contribution(cohort, agreed.basis))
+        contribution = Persist((part.begin_contribution(cohort),))
         attendance = Persist((*run.enter(self.ledger.state.offers), *admission))
         actions = merge_persists([*actions, contribution, attendance, notice])
-        if permit is not None:
-            # One offer announces both the commit and the attendance that the run has just recorded.
-            self._report(participation, part, now)
-            actions += self.ledger.advance(now)
+        # One offer announces both the commit and the attendance that the run has just recorded.
+        self._report(participation, part, now)
+        actions += self.ledger.advance(now)
         if not run.can_carry():
             return actions + self.abort(
                 participation.task_id, "its copy of the total is missing", now
             )
         if run.is_grouped:
             return actions  # The run's starter gives the order to start.
-        return [*actions, run.start(part.contributions.own)]
+        return [*actions, run.start()]
 
     def _on_aggregate(self, added: AggregateReady, now: Seconds) -> list[Action]:
         """Use a completed secure sum, unless the totals of other groups must be added first."""
@@ -775,7 +699,7 @@ class SecAggCoordinator:
         ):
             return []
         try:
-            values = scores.encode_scores(run.roster.devices, own)
+            values = scores.encode_scores(own)
         except (BadTensor, StepFailed) as error:
             return self.abort(task, str(error), now)
         run.is_scoring = True

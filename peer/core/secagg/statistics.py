@@ -15,11 +15,8 @@ from typing import Any, Final
 
 import numpy as np
 
-from protocol.cards.task_record import list_source_columns
-from protocol.cards.tasks import DEFAULT_MAX_ROWS
 from protocol.exchange import Epoch, Refusal
-from protocol.secagg import masking
-from protocol.secagg.cohort import Cohort, ReleaseBasis
+from protocol.secagg.cohort import Cohort
 from protocol.secagg.groups import ROOT_GROUP
 from protocol.secagg.masking import FixedPointVector
 from protocol.tensors import Arrays
@@ -29,18 +26,15 @@ from ...learning.local_statistics import StateRefused, secagg_layout, validate
 from ...learning.score_fields import Evaluation
 from ...learning.secagg.total_checks import check_total
 from ...learning.secagg.wide_range_sums import decode_wide, encode_wide
-from ...learning.stats.sufficient_statistics import MOMENTS, uses_moments
+from ...learning.stats.sufficient_statistics import MOMENTS
 from ..gossip.state.evaluation import EvaluationPart
 from ..gossip.state.statistics import StatisticsPart
 from ..model_state.base import Snapshot, TaskContext
 from ..persisted_records import HoldState, KeepResult, KeepShown
 from .absence.attendance_record import AttendanceRecord
 from .absence.run_transcript import RunTranscript
-from .contribution_history import CONTRIBUTION_PART, ContributionHistory
+from .contribution_history import ContributionHistory
 from .groups.group_totals import GroupTotals
-
-WAIVER_PART: Final = "let in"
-"""Storage name of the owner's waiver of the release rule."""
 
 GROUP_TOTAL_PREFIX: Final = "total of "
 """Prefix of the storage name of a group's aggregate. The group name follows it."""
@@ -65,20 +59,9 @@ class SecureStatistics(StatisticsPart):
 
     def __init__(self, context: TaskContext, period_s: float | None, random: Random) -> None:
         super().__init__(context, period_s, random)
-        min_rows = 0 if context.task.uses_ledger else context.task.thresholds.min_rows
-        self.contributions = ContributionHistory(
-            context.task_id, min_rows, context.shown, context.states.get(CONTRIBUTION_PART)
-        )
-        self.has_waiver = WAIVER_PART in context.states and bool(
-            context.states[WAIVER_PART].facts["at_once"]
-        )
-        """True if the owner has waived the release rule for the next contribution."""
+        self.contributions = ContributionHistory(context.task_id, context.shown)
         self.is_aggregating = False
         """True if this device has contributed to a session that is still running."""
-        self.reads = frozenset((context.task.target.name, *list_source_columns(context.task)[0]))
-        """Names of the source columns that the statistics depend on."""
-        self.is_left_out = False
-        """True if the cohort is full without this device."""
         self.group = ROOT_GROUP
         """Name of this device's aggregation group."""
         known = {
@@ -119,22 +102,13 @@ class SecureStatistics(StatisticsPart):
             {spec.name: own[spec.name] for spec in self.manifest.tensors}, now
         )
 
-    def set_waiver(self, *, at_once: bool) -> list[Any]:
-        if at_once == self.has_waiver or self._task.uses_ledger:
-            return []
-        self.has_waiver = at_once
-        return [HoldState(self._task_id, WAIVER_PART, self._epoch, {}, {"at_once": at_once})]
-
-    def begin_contribution(self, cohort: Cohort, basis: ReleaseBasis) -> tuple[Any, ...]:
-        """Mark this device as contributing to a secure aggregation, and return the records to
+    def begin_contribution(self, cohort: Cohort) -> KeepShown:
+        """Mark this device as contributing to a secure aggregation, and return the record to
         persist before its masked input is sent.
         """
         self.is_aggregating = True
         self._entered_epochs.append(Epoch(cohort.number, cohort.starter))
-        return (
-            *self.contributions.record_contribution(cohort, basis),
-            *self.set_waiver(at_once=False),
-        )
+        return self.contributions.record_contribution(cohort)
 
     def record_input(self, epoch: Epoch, own: Arrays) -> list[HoldState]:
         """Remember the statistics that enter a sum, and return the records to persist first."""
@@ -212,8 +186,6 @@ class SecureStatistics(StatisticsPart):
         records = super().on_fetched(epoch, arrays, now, is_listening=is_listening)
         if records:
             self.group_totals.put(ROOT_GROUP, epoch, arrays)
-        if records and epoch == self.contributions.epoch:
-            return [*records, *self.contributions.mark_aggregated()]
         return records
 
     def _is_possible(self, epoch: Epoch, arrays: Arrays) -> bool:
@@ -266,18 +238,15 @@ class SecureStatistics(StatisticsPart):
         self.group_totals.put(group, epoch, mean)
         self.news.append(group)
         record = HoldState(self._task_id, GROUP_TOTAL_PREFIX + group, epoch, mean, {})
-        history_records = (
-            self.contributions.mark_aggregated() if epoch == self.contributions.epoch else ()
-        )
         in_use = self.group_totals.in_use
         if group not in in_use and before == in_use:
-            return [record, *history_records]
+            return [record]
         epochs = [self.group_totals.epochs[name] for name in in_use]
         used = self._publish_aggregate(
             self.contributions.epoch if self.contributions.epoch in epochs else max(epochs),
             *self.group_totals.combine(self._task),
         )
-        return [record, *history_records, used]
+        return [record, used]
 
     def _publish_aggregate(
         self, epoch: Epoch, mean: Arrays, peers: int, details: Mapping[str, Any] | None = None
@@ -371,40 +340,24 @@ class SecureEvaluation(EvaluationPart):
         (_, sums), self._ready = self._ready, None
         return sums or {spec.name: np.zeros(spec.shape) for spec in self.manifest.tensors}
 
-    def encode_scores(self, devices: int, scores: Arrays) -> FixedPointVector:
-        """Encode local evaluation scores as integers for secure aggregation, using a wide encoding
-        if the task's values are unbounded.
-        """
-        if uses_moments(self._task):
-            return encode_wide(
-                value
-                for spec in self.totals.tensors
-                for value in np.ravel(scores[spec.name]).tolist()
-            )
-        return masking.quantize(self.totals, scores, self._count_fractional_bits(devices))
+    def encode_scores(self, scores: Arrays) -> FixedPointVector:
+        """Encode local evaluation scores as wide integers for secure aggregation."""
+        return encode_wide(
+            value for spec in self.totals.tensors for value in np.ravel(scores[spec.name]).tolist()
+        )
 
     def decode_scores(self, devices: int, total: FixedPointVector) -> Arrays:
         """Decode the summed evaluation scores into the mean per device. Raises StateRefused if they
         are impossible.
         """
-        if uses_moments(self._task):
-            values = np.array(decode_wide(total), dtype=np.float64) / devices
-            mean = {
-                spec.name: values[start:end].reshape(spec.shape)
-                for spec, start, end in self.totals.pieces
-            }
-        else:
-            mean = masking.dequantize_mean(
-                self.totals, total, self._count_fractional_bits(devices), devices
-            )
+        values = np.array(decode_wide(total), dtype=np.float64) / devices
+        mean = {
+            spec.name: values[start:end].reshape(spec.shape)
+            for spec, start, end in self.totals.pieces
+        }
         mean["starter"] = np.array(1.0 / devices)
         validate(self._task, self.name, mean)
         return mean
-
-    def _count_fractional_bits(self, devices: int) -> int:
-        return masking.fractional_bits(
-            self.name, devices, self._task.thresholds.max_rows or DEFAULT_MAX_ROWS
-        )
 
     def store_aggregate(self, cohort: Cohort, mean: Arrays) -> list[Any]:
         """Store the cohort's aggregated scores and return the record to persist."""

@@ -17,7 +17,7 @@ from protocol.release_rule.origins import OffersByScope, find_origins
 from protocol.release_rule.plans import Permit, Role
 from protocol.release_rule.statements import Offer
 from protocol.secagg.attendance import StandingSnapshot, VersionOrigins
-from protocol.secagg.cohort import Cohort, ReleaseBasis
+from protocol.secagg.cohort import Cohort
 from protocol.secagg.groups import ROOT_GROUP
 from protocol.secagg.masking import NO_POINT, FixedPointVector
 from protocol.secagg.session import AggregateReady
@@ -65,7 +65,7 @@ class TaskRun:
         me: PeerId,
         participation: Participation,
         cohort: Cohort,
-        permit: Permit | None,
+        permit: Permit,
         spent: float,
         *,
         may_sit_out: bool = False,
@@ -79,7 +79,7 @@ class TaskRun:
         if participation.task.epsilon is not None:
             self.transcript = RunTranscript(participation.task_id, {})
         self._permit = permit
-        self._carry = permit.carry if permit is not None else None
+        self._carry = permit.carry
         self._spent = spent
         self._may_sit_out = may_sit_out
         self._session = cohort.digest(participation.task_id)
@@ -94,7 +94,7 @@ class TaskRun:
         """The number of times that the algorithm has started in this session. A run over groups
         restarts it after some dropouts.
         """
-        self._may_cluster = permit is not None and permit.role == Role.NEW
+        self._may_cluster = permit.role == Role.NEW
         """False if these rows may already have been summed by clusters, whose difference from new
         clusters could expose a device.
         """
@@ -158,7 +158,7 @@ class TaskRun:
         """Return the records about absent devices that must be durable before the first masked
         input leaves.
         """
-        if self._permit is None or self._participation.task.wait_for_absent is None:
+        if self._participation.task.wait_for_absent is None:
             return []
         records = self._part.attendance.mark_started(self._determine_origins(self._permit, offers))
         if self.is_resumable:
@@ -186,10 +186,8 @@ class TaskRun:
             return None
         return VersionOrigins(version.id, tuple(self._origins.values()))
 
-    def start(self, own: Arrays) -> Train:
-        """Return the worker job that starts training under secure aggregation. `own` holds the
-        local statistics.
-        """
+    def start(self) -> Train:
+        """Return the worker job that starts training under secure aggregation."""
         plan = self._build_plan()
         arrays: Mapping[str, NDArray[Any]] = {}
         if self.is_carried:
@@ -200,8 +198,6 @@ class TaskRun:
         elif self.is_resumable:
             plan = plan._replace(resume=self.transcript.get_resume_point())
             arrays = self.transcript.get_arrays()
-        elif not self._participation.task.uses_ledger:
-            arrays = {spec.name: own[spec.name] for spec in self._part.manifest.tensors}
         self._jobs = self._create_jobs(self._session, plan)
         return self._jobs.start(arrays)
 
@@ -218,9 +214,7 @@ class TaskRun:
         self.is_computing = True
         if not self._starts:
             # The model's epoch tells this device whether a later model still holds its rows.
-            records = self._part.contributions.record_contribution(
-                self.result_cohort, ReleaseBasis.PERMITTED
-            )
+            records = (self._part.contributions.record_contribution(self.result_cohort),)
         self._starts += 1
         self._spent = spent
         # Waivers differ between groups, but all groups must take the same steps.
@@ -246,14 +240,14 @@ class TaskRun:
         return self._jobs.start(self.transcript.get_arrays())
 
     def _build_plan(self) -> TrainingPlan:
-        is_protected = self._permit is None or bool(self._permit.protected)
+        is_protected = bool(self._permit.protected)
         cohort = CohortInfo(
             self.roster.devices, self.roster.position, is_protected, may_sit_out=self._may_sit_out
         )
         return TrainingPlan(cohort, bytes(self._me), self._spent)
 
     def _create_jobs(self, session: bytes, plan: TrainingPlan) -> StepJobs:
-        view = None if self._permit is None else self._permit.view
+        view = self._permit.view
         job = TrainSecurely(session=session, plan=plan, view=view)
         return StepJobs(self._participation.task_id, job)
 
@@ -365,9 +359,7 @@ class TaskRun:
         """Return the devices whose rows the model holds: the members of the session, and those that
         it carries.
         """
-        if self._permit is not None:
-            return list(self._permit.contributors)
-        return list(self.cohort.members)
+        return list(self._permit.contributors)
 
     def store(
         self, result: Finished, now: float, *, is_unfinished: bool = False
@@ -408,7 +400,7 @@ class TaskRun:
 
     def _record_snapshots(self, result: Finished, now: float) -> list[HoldState]:
         """Record whose snapshots the finished aggregate holds, and its total if that is carried."""
-        if self._permit is None or self._participation.task.wait_for_absent is None:
+        if self._participation.task.wait_for_absent is None:
             return []
         if self.is_grouped:
             # The run's outcome lists the devices instead.

@@ -30,7 +30,7 @@ from protocol.studies.credentials import (
     issue_credential,
     verify_credential,
 )
-from protocol.studies.messages import CIRCUIT_ID_PREFIX, LARGE_STUDIES
+from protocol.studies.messages import CIRCUIT_ID_PREFIX
 from protocol.wire import OutOfBounds, WireError, decode
 
 from ..events import Action, LinkId, Seconds
@@ -283,8 +283,6 @@ class CircuitRouter:
     # Events of connections
 
     def on_link_up(self, link: Link, now: Seconds) -> None:
-        if not link.supports(LARGE_STUDIES):
-            return
         self._links[link.id] = link
         self._queues[link.id] = CellQueue(now)
         self._handshakes[link.id] = TokenBucket.full(HANDSHAKES_PER_S, HANDSHAKES_BURST, now)

@@ -14,7 +14,6 @@ from protocol.studies.circuits import PIECE_BYTES, Cells, StudyPiece
 from protocol.studies.messages import (
     CIRCUIT_ID_PREFIX,
     STUDIES,
-    STUDIES_4,
     ColumnSpellings,
     StudyAnswer,
     StudyAsk,
@@ -351,9 +350,7 @@ class Studies(Extension):
     def _list_channels(self, log: StudyLog) -> dict[PeerId, Channel]:
         """Return the channel to each device that the analyst of a study can reach."""
         channels: Iterable[Channel] = (
-            self.router.list_site_circuits()
-            if log.card.is_large
-            else [link for link in self.links.values() if link.supports(STUDIES_4)]
+            self.router.list_site_circuits() if log.card.is_large else self.links.values()
         )
         return {channel.peer: channel for channel in channels if channel.peer is not None}
 

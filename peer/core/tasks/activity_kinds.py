@@ -1,8 +1,7 @@
 """The four implementations of `Activity`.
 
 They read the daemon's JSON descriptions instead of its state machines. The REST API and the CLI can
-therefore share them, and the CLI can still drive the daemon of an earlier release. This module
-imports nothing heavy.
+therefore share them. This module imports nothing heavy.
 """
 
 from __future__ import annotations

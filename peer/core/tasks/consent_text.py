@@ -26,7 +26,7 @@ FROZEN_REMOVAL: Final = (
 )
 
 FADING_NOTE: Final = (
-    " While one of them runs Chinwag 0.5 or older, the influence of its rows only fades."
+    " While the software on one of them cannot do that, the influence of its rows only fades."
 )
 
 WAIVER_SCOPE: Final = "If this takes a waiver, it also exposes every later change to these rows, in all tasks, and cannot be undone."
@@ -144,7 +144,7 @@ def describe_removal(task: Task) -> str:
 
 
 def fit_to_members(text: str, capabilities: Iterable[Collection[str]]) -> str:
-    """Omit the note on older releases from a consent text, unless a member may run one.
+    """Omit the note on fading rows from a consent text, unless a member may lack training runs.
 
     `capabilities` has those of each member. One that this device has never met has none.
     """

@@ -12,7 +12,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from protocol.cards.compatible_revisions import drop_default_needs, is_helped_by_revision
 from protocol.cards.task_notices import (
     MAX_NOTICE_BYTES,
     MAX_NOTICES_PER_MESSAGE,
@@ -90,13 +89,8 @@ class TaskLifecycle(Extension):
         self._applied = (-1, -1)
         """The numbers of tasks and revocations when all notices were last applied."""
         self._was_paused = False
-        self._link_changes = -1
         self._announce_at: float | None = None
         """The time of a change that this device's record must reflect without delay."""
-        self._consented_successors: set[TaskId] = set()
-        """The successors that this device has signed without its owner, whose consent therefore
-        carries over.
-        """
         self.is_declined: Callable[[str, str], bool] = lambda task, author: False
         """Tells whether the owner has declined a task or blocked its author, given their ids in
         hexadecimal.
@@ -324,8 +318,8 @@ class TaskLifecycle(Extension):
         can.
         """
         task = participation.task
-        if task.has_private_sums and not task.uses_ledger:
-            return f"the task {task.name} has the format of Chinwag 0.2.0, which has no clusters; create it again with --updates"
+        if task.lacks_update_policy:
+            return f"the task {task.name} has ended, because it has no update policy"
         if task.cluster_names and cluster not in (None, *task.cluster_names):
             return f"the task {task.name} has no cluster {cluster!r}; choose one of {', '.join(task.cluster_names)}"
         try:
@@ -389,11 +383,6 @@ class TaskLifecycle(Extension):
 
     def advance(self, now: Seconds) -> list[Action]:
         actions = self.versions.update(now)
-        if self._link_changes != self.context.links.changes:
-            self._link_changes = self.context.links.changes
-            for participation in list(self._tasks.values()):
-                if self._should_revise_for_older_member(participation, now):
-                    actions += self._revise_for_older_member(participation, now)
         if self._applied != (basis := (len(self._tasks), len(self.context.membership.revocations))):
             self._applied = basis
             actions += merge_persists(
@@ -463,40 +452,6 @@ class TaskLifecycle(Extension):
         if is_accepted and not is_unreadable and participation.rows.opened is None:
             return []  # The file has not been read since the restart.
         return self._announce(participation, now, is_unreadable=is_unreadable or None)
-
-    def _should_revise_for_older_member(self, participation: Participation, now: Seconds) -> bool:
-        """Return True if this device's own task excludes, only by default, a member that it has met
-        since it created the task.
-        """
-        task = participation.task
-        if task.author != self.context.me or participation.sharing.has_ended(now):
-            return False
-        if self.context.gate.paused_since is not None or self._table.is_full:
-            return False
-        links = self.versions.list_met_since(task.created)
-        if not any(
-            link.hello is not None and is_helped_by_revision(task, link.hello.capabilities)
-            for link in links
-        ):
-            return False
-        # The successor trains from the beginning, so it would lose the rows of every participant
-        # that is offline.
-        partners = self.context.view.partners(participation.task_id, with_lost=True)
-        return all(partner.links for partner in partners)
-
-    def _revise_for_older_member(self, participation: Participation, now: Seconds) -> list[Action]:
-        """Replace a task with a successor that earlier releases can take part in, keeping the
-        owner's consent (SPEC 12.3.3).
-        """
-        participants = self.list_participants(participation.task_id, now)
-        card = self._sign_task(drop_default_needs(participation.task, participants, int(now)))
-        successor = TaskId(card_id(card))
-        actions = self._cards.add_task(card, None, now)
-        if successor not in self._tasks:
-            return actions
-        self._consented_successors.add(successor)
-        actions += self._announce(participation, now, is_closed=True, successor=successor)
-        return merge_persists(actions)
 
     # Effects of notices
 
@@ -617,9 +572,7 @@ class TaskLifecycle(Extension):
             actions += self._declare(successor, task.cluster, now)
             successor = self._tasks[self._lineage.find_newest(successor.task_id)]
         # The author accepts its own revision explicitly, possibly with other data.
-        needs_acceptance = (
-            closer == self.context.me and successor_id not in self._consented_successors
-        )
+        needs_acceptance = closer == self.context.me
         is_covered = not needs_acceptance and is_covered_by_consent(task, successor.task)
         is_covered &= successor.task.cluster == task.cluster
         return actions + self._supersede(current, successor, now, keeps_consent=is_covered)
@@ -648,7 +601,7 @@ class TaskLifecycle(Extension):
             and grant.is_whole
             and new.decision == OwnerDecision.OFFERED
         ):
-            actions += self._commands.accept(new.task_id, now, at_once=False)
+            actions += self._commands.accept(new.task_id, now)
         return [
             Persist(tuple(records)),
             *actions,

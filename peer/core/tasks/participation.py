@@ -94,7 +94,7 @@ class Participation:
         self.task_id = task_id
         self.card = card
         self.task = task
-        self.sharing = SharingState(decision, task.ends)
+        self.sharing = SharingState(decision, task.ends, task.lacks_update_policy)
         self.rows = LocalRows(task_id, task)
         states = {part: state for (t, part), state in saved.states.items() if t == task_id}
         results = {part: r for (t, part), r in saved.results.items() if t == task_id}

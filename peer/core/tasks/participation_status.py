@@ -33,6 +33,8 @@ def find_state(participation: Participation, partners: int, now: float) -> TaskS
         return TaskState("left", Wait(WaitCause.LEFT))
     if participation.is_closed:
         return TaskState("ended", Wait(WaitCause.CLOSED))
+    if participation.task.lacks_update_policy:
+        return TaskState("ended", Wait(WaitCause.NO_POLICY, action=Remedy(RemedyKind.RENEW)))
     if participation.decision == OwnerDecision.OFFERED:
         return TaskState("offered", Wait(WaitCause.CONSENT, action=Remedy(RemedyKind.REVIEW)))
     if participation.denial is not None:
@@ -52,7 +54,8 @@ def find_state(participation: Participation, partners: int, now: float) -> TaskS
         # Offline devices stay in the model, and the release rule knows whether any are needed.
         return TaskState("running")
     if partners + 1 < thresholds.min_peers:
-        return TaskState("listening", _await_peers(participation, partners + 1))
+        progress = Progress(partners + 1, thresholds.min_peers)
+        return TaskState("listening", Wait(WaitCause.FEW_PEERS, progress=progress))
     if not partners:
         return TaskState("running", Wait(WaitCause.ALONE))
     return TaskState("running")
@@ -134,14 +137,6 @@ def explain_denial(denial: DenialReason) -> Wait:
     elif denial is DenialReason.DAMAGED:
         kind = RemedyKind.RESET_GRANT
     return Wait(WaitCause.PAUSED, action=Remedy(kind), detail=denial.value)
-
-
-def _await_peers(participation: Participation, devices: int) -> Wait:
-    task = participation.task
-    progress = Progress(devices, task.thresholds.min_peers)
-    if not (task.has_private_sums and participation.statistics.is_shared):
-        return Wait(WaitCause.FEW_PEERS, progress=progress)
-    return Wait(WaitCause.FROZEN, progress=progress)
 
 
 def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:

@@ -19,6 +19,8 @@ class SharingState:
     decision: OwnerDecision
     ends: int | None
     """The task's end date, if it has one."""
+    lacks_update_policy: bool = False
+    """True for a secure task whose sums the release rule cannot plan."""
     denial: DenialReason | None = None
     """The reason why all disclosures for the task are currently denied, if they are."""
     is_closed: bool = False
@@ -40,4 +42,6 @@ class SharingState:
         return self.denial is not None and not self.denial.means_away
 
     def has_ended(self, now: float) -> bool:
-        return self.is_closed or (self.ends is not None and now >= self.ends)
+        if self.is_closed or self.lacks_update_policy:
+            return True
+        return self.ends is not None and now >= self.ends

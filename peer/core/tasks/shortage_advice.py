@@ -25,7 +25,11 @@ REMINDER_S: Final = 7 * 24 * 3600
 is not announced, so it cannot end the reminder.
 """
 
-_REVISIONS: Final = (Remedy(RemedyKind.REVISE_TO_SECURE), Remedy(RemedyKind.TRAIN_AGAIN))
+_REVISIONS: Final = (
+    Remedy(RemedyKind.REVISE_TO_SECURE),
+    Remedy(RemedyKind.TRAIN_AGAIN),
+    Remedy(RemedyKind.RENEW),
+)
 
 _SHORTAGES: Final = (WaitCause.QUORUM, WaitCause.START, WaitCause.OFFLINE)
 

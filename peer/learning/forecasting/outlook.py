@@ -1,7 +1,7 @@
 """A device's forecast with its interval, its scores and its unusual readings.
 
 A task whose card says `is_mixed` serves a mixture. Any other task serves the model or a naive
-forecast, exactly as version 0.5 did.
+forecast, as the models that version 0.5 has stored do.
 """
 
 from __future__ import annotations

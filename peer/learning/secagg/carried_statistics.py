@@ -75,7 +75,7 @@ def update_carried_total(
     first_input = np.concatenate([np.zeros(scaling_size, np.int64), column_sums])
     if plan.is_from_zero:
         # Without a previous total, the words of its scaling are free. The first one counts the
-        # members that support single words. Release 0.4 leaves it at zero and ignores the count.
+        # members that support single words. Any other member leaves it at zero.
         # All members see the same count, so they choose the same encoding.
         first_input[0] = 1
     first_total = yield Step(first_input + offset[:first_size])

@@ -163,19 +163,6 @@ def drop_fingerprints(arrays: Arrays) -> dict[str, Array]:
     return kept
 
 
-def count_changed_rows(before: Floats, after: Floats) -> int:
-    """Return the number of rows added or removed between two sorted fingerprint arrays, whichever
-    is larger.
-    """
-    values = np.union1d(before, after)
-    counts = [
-        np.searchsorted(m, values, "right") - np.searchsorted(m, values, "left")
-        for m in (before, after)
-    ]
-    difference = counts[1] - counts[0]
-    return int(max(difference[difference > 0].sum(), -difference[difference < 0].sum()))
-
-
 def list_missing_rows(before: Floats, *tables: Floats) -> Floats:
     """Return the fingerprints of `before` that the sorted fingerprint arrays `tables` lack."""
     values, n_missing = np.unique(before, return_counts=True)

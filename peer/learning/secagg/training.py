@@ -1,7 +1,6 @@
 """The training of a task's model as a sequence of secure sums (SPEC 7.8 and 11.3).
 
-    moments       count, sum and sum of squares of the columns without a range; absent in tasks
-                  without an update policy
+    moments       count, sum and sum of squares of the columns without a range
     statistics    the family's sufficient statistics; k-means repeats this step until it converges
     slopes        the loss and gradient for each L-BFGS iteration of a gradient-trained model
 
@@ -15,7 +14,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from protocol.cards.tasks import DEFAULT_MAX_ROWS, Task
+from protocol.cards.tasks import Task
 from protocol.model_registry import KINDS
 from protocol.secagg import masking
 from protocol.tensors import Arrays, BadTensor
@@ -27,7 +26,7 @@ from ..models import kind_of
 from ..models.base import CohortInfo, TrainedParts
 from ..stats.pooled_moments import NothingLearned
 from ..stats.standardization import pool_column_moments
-from ..stats.sufficient_statistics import MOMENTS, Floats, uses_moments
+from ..stats.sufficient_statistics import MOMENTS, Floats
 from ..variants.unsent_statistics import label_counted
 from .carried_statistics import update_carried_total
 from .lbfgs import FederatedLBFGS, initial_iterate, prepare_objective
@@ -50,9 +49,8 @@ def run_training_job(
     """Train a task's model by secure aggregation, with differential privacy if the task has an
     epsilon.
 
-    `arrays` holds the job's input: a carried total, the totals of an interrupted run, or the
-    committed statistics of a 0.2.0 task. Return the model's arrays under names such as
-    "weights/coef".
+    `arrays` holds the job's input: a carried total, or the totals of an interrupted run. Return
+    the model's arrays under names such as "weights/coef".
     """
     cohort = plan.cohort
     if plan.carry is not None:
@@ -67,28 +65,20 @@ def run_training_job(
         parts = yield from resume(algorithm, cohort, plan.resume, arrays)
     elif plan.is_interrupted:
         parts = finish_early(algorithm, arrays)
-    elif task.is_validated or task.epsilon is not None:
-        parts = yield from algorithm
     else:
-        parts = yield from train(task, rows, cohort, arrays or None)
+        parts = yield from algorithm
     return {
         f"{part}/{name}": array for part, named in parts.items() for name, array in named.items()
     }
 
 
-def train(
-    task: Task, rows: Rows, cohort: CohortInfo, committed: Arrays | None = None
-) -> Algorithm[TrainedParts]:
+def train(task: Task, rows: Rows, cohort: CohortInfo) -> Algorithm[TrainedParts]:
     """Train a task's model by secure aggregation, and return its averaged sufficient statistics and
     any weights.
-
-    If `committed` holds this device's statistics from an earlier run, they are sent again instead
-    of being recomputed from `rows`. This keeps the difference between two runs from revealing a
-    small edit to the data.
     """
     try:
         if (algorithm := kind_of(task).train(task, rows, cohort)) is None:
-            return (yield from _train_from_statistics(task, rows, cohort, committed))
+            return (yield from _train_from_statistics(task, rows, cohort))
         parts = yield from algorithm
         for part, arrays in parts.items():
             if part != "local":
@@ -98,19 +88,13 @@ def train(
         raise StepFailed(str(error)) from None
 
 
-def _train_from_statistics(
-    task: Task, rows: Rows, cohort: CohortInfo, committed: Arrays | None
-) -> Algorithm[TrainedParts]:
-    kind, scaling = kind_of(task), {}
-    if uses_moments(task):
-        total_weight, scaling[MOMENTS] = yield from pool_column_moments(task, rows)
-        sums = FixedPointSums(task, cohort.size, max(math.ceil(total_weight), 1))
-    else:
-        sums = FixedPointSums(
-            task, cohort.size, cohort.size * (task.thresholds.max_rows or DEFAULT_MAX_ROWS)
-        )
+def _train_from_statistics(task: Task, rows: Rows, cohort: CohortInfo) -> Algorithm[TrainedParts]:
+    kind = kind_of(task)
+    total_weight, moments = yield from pool_column_moments(task, rows)
+    scaling = {MOMENTS: moments}
+    sums = FixedPointSums(task, cohort.size, max(math.ceil(total_weight), 1))
     statistics = yield from sums.average_statistics(
-        committed or compute_statistics(task, rows, scaling), scaling
+        compute_statistics(task, rows, scaling), scaling
     )
     while (iterate := kind.next_step(task, statistics)) is not None:
         try:

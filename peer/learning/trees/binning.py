@@ -34,8 +34,8 @@ AUTO_BINS: Final = (32, 64, 128, 255)
 """The numbers of bins from which trees choose automatically."""
 
 MIN_ROWS_PER_AUTO_BIN: Final = 150
-"""Pooled rows per bin that a finer binning needs in general. This is the only rule of release
-0.4.
+"""Pooled rows per bin that a finer binning needs in general. It is the only rule that every member
+knows.
 """
 
 LONG_TABLE_ROWS: Final = 5000
@@ -53,8 +53,8 @@ the few features that matter.
 """
 
 CURRENT_RULE_MARK: Final = 1 << 24
-"""Added to a device's entry in the vector of limits. Release 0.4 only tests whether an entry is
-positive, and so ignores it.
+"""Added to a device's entry in the vector of limits. A member without these rules only tests
+whether an entry is positive, and so ignores it.
 """
 
 TAIL_SHARE: Final = 1 / 16

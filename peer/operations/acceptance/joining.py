@@ -90,7 +90,7 @@ def plan_table(daemon: Daemon, plan: AcceptancePlan, request: AcceptanceOnTerms)
     source = plan.require_source()
     table = daemon.sources.apply_overrides(table, source, plan.data.mapping, test, request.holdout)
     # Validation can score only the rows that a site contributes, because the release rule covers no
-    # others. Release 0.4.0 held rows out, and only the owner, who reads the form, ends that.
+    # others. A stored task may hold rows out, and only the owner, who reads the form, ends that.
     may_end_holdout = not (request.split_by or request.split_time or has_chosen_split(table))
     if plan.standing is not None and daemon.tables.has_joined_validation(work.id, work.name):
         may_end_holdout = False

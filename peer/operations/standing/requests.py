@@ -173,7 +173,7 @@ class TaskRequest(OwnerRequest):
             if is_namesake and other.id != self.id:
                 reason = "it may be the revision of a task of this name"
                 self.waits.hold(self.id, self.daemon.clock.now(), LINK_WAIT_S, reason)
-        if not self._may_propose():
+        if not accepts_proposals(self.card):
             return plan
         found = await find_proposal(self.daemon, plan)
         if found.doubtful:
@@ -195,11 +195,6 @@ class TaskRequest(OwnerRequest):
 
     async def leave(self) -> None:
         await leave_task(self.daemon, TaskId(self.id))
-
-    def _may_propose(self) -> bool:
-        """Return True if the task accepts proposals, and every participant can follow them."""
-        are_current = all(member["is_current"] for member in self.daemon.status()["members"])
-        return accepts_proposals(self.card) and (self.card.uses_ledger or are_current)
 
 
 @dataclass(frozen=True)

@@ -65,8 +65,8 @@ class Published(Outlet, frozen=True, kw_only=True):
 class Member(ResponseModel, frozen=True):
     """Another device in the network, with its online state and software capabilities.
 
-    `is_capable` means that it supports secure aggregation, and `is_current` that it also supports
-    the `updates` setting of a task.
+    `lacks` names the kinds of work that it stays out of: secure aggregation, studies or custom
+    models. `is_capable` and `is_current` are both true unless it lacks secure aggregation.
     """
 
     id: str
@@ -76,11 +76,12 @@ class Member(ResponseModel, frozen=True):
     may_invite: bool
     is_current: bool
     capabilities: list[str]
+    lacks: list[str] | UnsetType = UNSET
     version: str | UnsetType | None = UNSET
     platform: str | UnsetType | None = UNSET
     python: str | UnsetType | None = UNSET
 
-    key_order = "id name is_online is_capable is_current capabilities"
+    key_order = "id name is_online is_capable is_current capabilities lacks"
 
 
 class UpdateStatus(ResponseModel, frozen=True):

@@ -1,6 +1,6 @@
 """Clipping of values to the ranges declared by a secure aggregation task.
 
-A range is optional, except in the format of release 0.2.0. Where a task declares one, it scales the
+A range is optional, except in a secure task without an update policy. A declared one scales the
 column and bounds each row's influence. Occasional outliers, such as typing errors, are clipped and
 reported. If most of a column is out of range, it probably holds a different quantity or unit and is
 rejected.

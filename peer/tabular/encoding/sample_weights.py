@@ -20,7 +20,7 @@ MAX_WEIGHT: Final = 1e12
 range of a secure sum.
 """
 
-UNSUPPORTED: Final = "Sample weights cannot be used in a task with an epsilon, with several targets, or in the format of Chinwag 0.2.0."
+UNSUPPORTED: Final = "Sample weights cannot be used in a task with an epsilon, with several targets, or with secure aggregation and no update policy."
 REMOVE_ADVICE: Final = "to train without weights, give --sample-weight ''"
 
 

@@ -1,11 +1,10 @@
-"""Validation, identification and encoding detection for data files.
+"""Validation, identification and the choice of an encoding for data files.
 
 Problems raise a DataError that names the file and, where possible, suggests a command to fix it.
 """
 
 from __future__ import annotations
 
-import codecs
 import hashlib
 import os
 import re
@@ -17,13 +16,14 @@ from pathlib import Path
 from typing import Final
 
 from ...learning.errors import DataError, describe_os_error
-from .codepages import EncodingSample, detect_code_page
+from ...text.user_messages import UserMessage
 from .conversion_to_csv import MAX_FILE_BYTES as MAX_FILE_BYTES
 from .conversion_to_csv import SIZE_ADVICE, ConvertedText
 from .file_formats import has_text_lines, load_converted
 from .growing_file_reader import CHUNK_BYTES, open_prefix
 from .log_excerpts import TextSource
 from .source_spec import Source, SourceLike, stat_source
+from .text_encodings import UTF_8, find_codec, guess_encoding, is_unicode, quote_cells, sample_cells
 
 BINARY_FORMATS: Final = {
     b"%PDF": ("a PDF", "open the table where it was made, and save it as CSV there"),
@@ -31,6 +31,9 @@ BINARY_FORMATS: Final = {
     b"7z\xbc\xaf": ("a 7-Zip archive", "7z x FILE"),
 }
 """Magic bytes of common unsupported formats, each with a description and a conversion hint."""
+
+LEGACY_ENCODING: Final = "legacy-encoding"
+"""The cause of the note that quotes the cells of a file in a legacy code page."""
 
 BINARY_RUN: Final = re.compile(rb'\x00++(?![,;\t|"\r\n])|[\x01-\x08]')
 """Pattern for bytes that text does not contain, except as the padding of a cell. A power cut leaves
@@ -121,52 +124,54 @@ def join_sheet_source(source: str, name: str | None) -> str:
     return str(Source.parse(source).select(name))
 
 
-def detect_encoding(
-    path: Path, end: int, converted: ConvertedText | None = None
+def choose_encoding(
+    source: Source, end: int, converted: ConvertedText | None = None
 ) -> tuple[str, tuple[str, ...]]:
-    """Return the file's encoding and notes for the user. The whole file is checked so that decoding
-    cannot fail midway.
+    """Return the encoding that a source names, or else the guessed one, with notes for the owner.
+
+    Raises DataError if the file is not text.
     """
     if converted is not None and converted.separator:
         return "utf-8", ()
-    try:
-        with open_prefix(path, end, converted=converted) as file:
-            first = file.read(64 * 1024)
-            if first.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-                return "utf-16", ()
-            for magic, (kind, remedy) in BINARY_FORMATS.items():
-                if first.startswith(magic):
-                    raise DataError(
-                        f"{path.name} is {kind}, not a text table; export it as CSV.", remedy
-                    )
-            if b"\0" in first and 2 * len(BINARY_RUN.findall(first)) > max(
-                first.count(b"\n"), first.count(b"\r")
-            ):
-                raise DataError(
-                    f"{path.name} is a binary file, not a text table; export it as CSV."
-                )
-            decoder = codecs.getincrementaldecoder("utf-8")()
-            block, is_utf8, sample = first, True, EncodingSample()
-            while True:
-                sample.add(block)
-                is_mid_character = bool(decoder.getstate()[0])
-                if is_utf8 and (is_mid_character or not block.isascii()):
-                    try:
-                        decoder.decode(block, final=not block)
-                    except UnicodeDecodeError:
-                        is_utf8 = False
-                if not block:
-                    break
-                block = file.read(CHUNK_BYTES)
-        if is_utf8:
-            return "utf-8-sig", ()
-        encoding = detect_code_page(sample.text(), lambda: _iter_chunks(path, end, converted))
-    except OSError as error:
-        raise DataError(f"{path} cannot be read: {describe_os_error(error)}.") from None
-    return encoding, (f"{path.name} is not UTF-8; it was read as {encoding}.",)
+    path = source.path
+    named = source.layout.get("encoding")
+    encoding = find_codec(named) if named else None
+    cells: tuple[bytes, ...] = ()
+    first = next(_iter_chunks(path, end, converted), b"")[: 64 * 1024]
+    for magic, (kind, remedy) in BINARY_FORMATS.items():
+        if first.startswith(magic):
+            raise DataError(f"{path.name} is {kind}, not a text table; export it as CSV.", remedy)
+    if encoding != UTF_8:
+        cells = sample_cells(_iter_chunks(path, end, converted))
+    encoding = encoding or guess_encoding(cells)
+    if encoding is None or (_is_binary(first) and not encoding.startswith("utf-16")):
+        raise DataError(f"{path.name} is a binary file, not a text table; export it as CSV.")
+    if is_unicode(encoding) or not cells:
+        return encoding, ()
+    note = (
+        f"{path.name} is not UTF-8; it was read as {encoding}, which gives {quote_cells(cells, encoding)}. "
+        "If that is garbled, add #encoding=NAME to the file's name, as in #encoding=cp1252."
+    )
+    return encoding, (UserMessage(note, cause=LEGACY_ENCODING),)
+
+
+def sample_source(source: Source) -> tuple[bytes, ...]:
+    """Return the cells from which the encoding of one file is guessed. Raises DataError."""
+    path, end, converted = validate_file(source)
+    if converted is not None and converted.separator:
+        return ()
+    return sample_cells(_iter_chunks(path, end, converted))
+
+
+def _is_binary(start: bytes) -> bool:
+    n_lines = max(start.count(b"\n"), start.count(b"\r"))
+    return b"\0" in start and 2 * len(BINARY_RUN.findall(start)) > n_lines
 
 
 def _iter_chunks(path: Path, end: int, converted: ConvertedText | None) -> Iterator[bytes]:
-    with open_prefix(path, end, converted=converted) as file:
-        while block := file.read(CHUNK_BYTES):
-            yield block
+    try:
+        with open_prefix(path, end, converted=converted) as file:
+            while block := file.read(CHUNK_BYTES):
+                yield block
+    except OSError as error:
+        raise DataError(f"{path} cannot be read: {describe_os_error(error)}.") from None

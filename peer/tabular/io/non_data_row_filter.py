@@ -37,7 +37,7 @@ Record = tuple[int, list[str]]
 """A line number and the cells of the record that ends there."""
 
 DAMAGE_MARK: Final = "\0"
-"""The only cell of a record that had NUL bytes or an unclosed quotation mark."""
+"""The only cell of a record that had NUL bytes, invalid bytes or an unclosed quotation mark."""
 
 MAX_FOOTER_LINES: Final = 5000
 """Maximum number of footer lines. More than this indicates malformed rows."""
@@ -75,7 +75,7 @@ TEXT: Final = (
     "{count:,} line{s} of text between the rows skipped, starting at line {line} of {file}."
 )
 REPEATED: Final = "{count:,} repeated header line{s} skipped, starting at line {line} of {file}."
-DAMAGED: Final = "{count:,} damaged line{s} skipped (with too few or too many cells, or NUL bytes), starting at line {line} of {file}."
+DAMAGED: Final = "{count:,} damaged line{s} skipped (with too few or too many cells, or NUL or invalid bytes), starting at line {line} of {file}."
 INCOMPLETE: Final = "The last line of {file} is incomplete and was skipped."
 NO_VALUES: Final = "Line {line} has only text but was read as a row."
 WRAPPED: Final = "{count:,} line{s} of text wrapped from the row above skipped, starting at line {line} of {file}."

@@ -15,7 +15,6 @@ from dataclasses import dataclass
 from typing import IO, TYPE_CHECKING, Any, Final
 
 from ...learning.errors import DataError
-from .codepages import MIXED
 
 # These modules import NumPy, which a command that only writes CSV should not wait for.
 if TYPE_CHECKING:
@@ -237,8 +236,6 @@ def _choose_encoding(table: Table, texts: tuple[str, ...]) -> str:
     """
     assert table.dialect is not None
     found = table.dialect.encoding
-    if found == MIXED:
-        return "utf-8-sig"
     if found == "utf-8-sig":
         with table.source.path.open("rb") as file:
             return found if file.read(3) == codecs.BOM_UTF8 else "utf-8"

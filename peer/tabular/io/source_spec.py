@@ -21,7 +21,7 @@ from urllib.parse import quote, unquote
 
 from .file_listing import list_files, would_list
 
-OPTION: Final = re.compile(r"#(header|names|newest|pivot|carry)=([^#/]*)$")
+OPTION: Final = re.compile(r"#(encoding|header|names|newest|pivot|carry)=([^#/]*)$")
 
 BUNDLED_PREFIX: Final = "sklearn:"
 
@@ -45,9 +45,9 @@ class Source:
     part : str, optional
         The sheet, database table or archive member.
     layout : mapping of str to str
-        The options "header", "pivot" and "carry", where they are given. The trainer adds "names",
-        the header for files that lack one, and "newest", the number of bytes to read from the end
-        of a log that exceeds the size limit.
+        The options "encoding", "header", "pivot" and "carry", where they are given. The trainer
+        adds the dataset's "encoding", "names", the header for files that lack one, and "newest",
+        the number of bytes to read from the end of a log that exceeds the size limit.
     """
 
     location: str

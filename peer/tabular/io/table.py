@@ -24,7 +24,7 @@ from .cell_type_detection import COMMENT, fits_kinds
 from .conversion_to_csv import check_column_count
 from .file_concatenation import concatenate_files
 from .file_listing import list_entries
-from .file_validation import detect_encoding, validate_file
+from .file_validation import choose_encoding, validate_file
 from .growing_file_reader import has_unterminated_line, last_line_end
 from .header_detection import (
     RARE_SEPARATORS,
@@ -151,7 +151,7 @@ def _read_file(source: Source, is_growing: bool, only_column: str | None) -> Tab
     path, end, converted = validate_file(source)
     if is_growing and converted is None:
         end = last_line_end(path, end)
-    encoding, notes = detect_encoding(path, end, converted)
+    encoding, notes = choose_encoding(source, end, converted)
     line = int(declared) if declared and re.fullmatch(r"[1-9][0-9]{0,8}", declared) else None
     dialect = Dialect(encoding, ",", end, above=line - 1 if line else 0, converted=converted)
     samples = _sample_file(source, dialect)

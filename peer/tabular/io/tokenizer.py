@@ -69,6 +69,10 @@ sector, end the file, precede the next row or cut a number short.
 
 NUL_LINE: Final = re.compile(r"^[^\n\0]*\0.*", re.MULTILINE)
 
+UNDECODED_BYTE: Final = re.compile("[\udc80-\udcff]")
+UNDECODED_LINE: Final = re.compile("^.*?[\udc80-\udcff].*", re.MULTILINE)
+"""A byte that is invalid in the file's encoding, and a line that has one."""
+
 QUOTED_PART: Final = re.compile(r'"[^"]*"?')
 
 
@@ -329,7 +333,9 @@ def _open_lines(
     name = source.label
     try:
         with io.TextIOWrapper(
-            open_prefix(source.path, dialect.end, on_progress, dialect.converted), dialect.encoding
+            open_prefix(source.path, dialect.end, on_progress, dialect.converted),
+            dialect.encoding,
+            "surrogateescape",
         ) as file:
             yield LineReader(
                 _convert_lines(chunk, dialect.convert_line) for chunk in _iter_chunks(file, name)
@@ -357,8 +363,8 @@ def _convert_lines(text: str, convert_line: LineConverter | None) -> str:
 
 
 def _iter_chunks(file: TextIO, name: str) -> Iterator[str]:
-    """Yield a file's text in chunks of whole lines, replacing corrupt lines (those with NUL bytes)
-    by a marker and removing padding and stray byte order marks.
+    """Yield a file's text in chunks of whole lines, replacing corrupt lines (those with NUL or
+    invalid bytes) by a marker and removing padding and stray byte order marks.
     """
     rest, following = "", file.read(BLOCK_CHARACTERS)
     line = 1
@@ -368,6 +374,9 @@ def _iter_chunks(file: TextIO, name: str) -> Iterator[str]:
             # The end of a line shows whether its NUL bytes are padding.
             text += file.readline(BLOCK_CHARACTERS)
             text = NUL_LINE.sub(DAMAGE_MARK, NUL_PADDING.sub("", text))
+        if not text.isascii() and UNDECODED_BYTE.search(text):
+            text += file.readline(BLOCK_CHARACTERS)
+            text = UNDECODED_LINE.sub(DAMAGE_MARK, text)
         following = file.read(BLOCK_CHARACTERS)
         end = text.rfind("\n") + 1
         rest = text[end:]

@@ -9,7 +9,7 @@ exchanged there instead of following the line.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -23,19 +23,16 @@ from starlette.types import Receive, Scope, Send
 
 from protocol.cards.tasks import TASK
 from protocol.custom_models.messages import (
-    CONTROL_VARIATES,
     CUSTOM,
     MAX_EXAMPLES,
     MAX_MAGNITUDE,
     MAX_METRICS,
     METRIC_NAME,
-    PACED_GOSSIP,
-    PRECISE_ROUNDS,
     Progress,
 )
 from protocol.custom_models.task_definition import OPTIMIZER_SLOTS, AppSettings, SharedTensor
 from protocol.signed_envelopes import card_id, sign_card
-from protocol.wire import WireError
+from protocol.wire import OutOfBounds, WireError
 
 from ...core.custom_models.training_coordinator import CustomModels
 from ...core.events import AddTask, ExtensionCommand, TaskId
@@ -51,7 +48,6 @@ from ..routing import ApiRoute, json_route, parse_query, resolve_task
 
 if TYPE_CHECKING:
     from ...core.custom_models.base import RoundProtocol
-    from ...core.overlay.member_fields import MemberFields
     from ...daemon.process_lifecycle import Daemon
 
 BINARY: Final = "application/octet-stream"
@@ -117,8 +113,8 @@ class NewCustomTask(RequestModel, frozen=True):
 class CreateQuery(RequestModel, frozen=True):
     """Query parameters with which a task is created.
 
-    If `newest` is true, the task has control variates unless its settings or an outdated member
-    rule them out. The script must then send words of at least 16 bits, whatever the card's `bits`.
+    If `newest` is true, the task has control variates unless its settings rule them out. The
+    script must then send words of at least 16 bits, whatever the card's `bits`.
     `exact` is true if the script can also decode a card with `exact_parts`.
     """
 
@@ -197,7 +193,6 @@ class TurnHeader(msgspec.Struct, kw_only=True):
     examples: int | UnsetType = UNSET
     is_buffered: bool | UnsetType = UNSET
     takes_statistics: bool | UnsetType = UNSET
-    has_older_participant: bool | UnsetType = UNSET
     candidate: str | UnsetType = UNSET
     best: str | UnsetType = UNSET
 
@@ -245,8 +240,6 @@ class ScriptApi:
         """Create a task for a custom model and offer it to every device in the network."""
         from protocol.custom_models.task_builder import draft_custom_task
 
-        from ...core.custom_models.task_forms import choose_form, is_unpaced_pair
-
         identity = self._daemon.identity
         origin = {
             "network": identity.network,
@@ -271,16 +264,10 @@ class ScriptApi:
                 fields["privacy"] = "sums" if new.app.is_masked else "open"
             settings = dict(new.settings)
             members = self._daemon.node.extensions.get(TaskLifecycle).versions.describe()
-            n_members = 1 + len(members)
-            has_unpaced_member = bool(_list_lacking(members, PACED_GOSSIP))
-            needs_earlier_form = is_unpaced_pair(settings, has_unpaced_member, n_members)
-            settings["control_variates"] = choose_form(
-                settings,
-                _list_lacking(members, CONTROL_VARIATES),
-                n_members,
-                is_default=query.newest and not needs_earlier_form,
+            settings["control_variates"] = _choose_control_variates(
+                settings, 1 + len(members), is_default=query.newest
             )
-            fields["allows_exact_parts"] = query.exact and not has_unpaced_member
+            fields["allows_exact_parts"] = query.exact
             card = sign_card(
                 TASK,
                 draft_custom_task(new.name, tensors, settings, **fields).encode(),
@@ -445,10 +432,24 @@ class ScriptApi:
                 await send_command(self._daemon, protocol.run.task_id, "attach", False)
 
 
-def _list_lacking(members: Sequence[MemberFields], capability: str) -> list[str]:
-    """Return the names of the members that can train custom models, but lack a capability."""
-    trainers = [member for member in members if CUSTOM in member["capabilities"]]
-    return [member["name"] for member in trainers if capability not in member["capabilities"]]
+def _choose_control_variates(
+    settings: Mapping[str, Any], n_members: int, *, is_default: bool
+) -> bool:
+    """Return True if a new task gets control variates. Without `is_default`, it has them only if
+    its settings say so. Raises OutOfBounds if another setting needs them.
+    """
+    from protocol.custom_models.task_builder import choose_control_variates
+
+    requested = settings.get("control_variates")
+    if requested is None:
+        requested = is_default and choose_control_variates(settings)
+    stops_early = settings.get("target") is not None or settings.get("patience") is not None
+    if settings.get("protocol") == "gossip" and stops_early and not requested and n_members > 2:
+        raise OutOfBounds(
+            "target and patience need a model that all devices share, which gossip has only with "
+            "control variates; use the synchronous protocol, or pass control_variates=True"
+        )
+    return bool(requested)
 
 
 def _keep_heap_between_rounds() -> None:
@@ -548,8 +549,6 @@ def _describe_turn(protocol: RoundProtocol, query: TurnQuery) -> TurnHeader:
         header.devices = latest.devices
         header.examples = latest.examples
     header.takes_statistics = True
-    links = protocol.channel.links.values()
-    header.has_older_participant = not all(link.supports(PRECISE_ROUNDS) for link in links)
     if protocol.settings.monitor is not None:
         _name_scored_weights(protocol, progress, header)
     return header

@@ -171,28 +171,12 @@ class Card(ResponseModel, frozen=True):
     definitions: TaskDefinitions | UnsetType = UNSET
 
 
-class Room(ResponseModel, frozen=True):
-    """The maximum number of training rows per device in a suggested task definition. It is omitted
-    if the default is large enough.
-    """
-
-    max_rows: int | UnsetType = UNSET
-
-
-class PrivateCard(Card, frozen=True, kw_only=True):
-    """A proposed task that uses secure aggregation."""
-
-    privacy: str
-    thresholds: Room
-
-
 class Report(ResponseModel, frozen=True):
     """The profile of the data file.
 
     `classes` counts the rows of each target class. `card` is a proposed task, or null with the
-    reason in `obstacle`. `private` is the same proposal with secure aggregation, if the model
-    supports it. `remarks` and `choices` regroup `problems` and `notes`. `unfit` gives the reason
-    for each task that keeps using the previous file. `layout` holds the header and reshaping
+    reason in `obstacle`. `remarks` and `choices` regroup `problems` and `notes`. `unfit` gives the
+    reason for each task that keeps using the previous file. `layout` holds the header and reshaping
     options in use.
     """
 
@@ -219,7 +203,6 @@ class Report(ResponseModel, frozen=True):
     """The cells of the first rows as they were read, in the order of `columns`."""
     layout_choices: list[LayoutChoice]
     card: Card | None
-    private: PrivateCard | None
     obstacle: str | None
     unfit: dict[str, str]
     extensible_columns: list[CardColumn] | UnsetType = UNSET

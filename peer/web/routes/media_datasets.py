@@ -15,7 +15,6 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
-from ...drafting.network_view import NetworkView
 from ...drafting.task_request import NewColumn, NewTarget, NewTask
 from ...feeds.encoder_download import EncoderDownload, fetch_size
 from ...feeds.encoder_process import get_encoder_process
@@ -173,8 +172,7 @@ class MediaDatasetEndpoints:
             return await self._follow_download(name)
 
         process = get_encoder_process(self._home)
-        network = NetworkView.from_status(self._daemon.status(), self._daemon.tasks())
-        located = (await process.ask(Locate(medium, embedding, list(network.members)))).located
+        located = (await process.ask(Locate(medium, embedding))).located
         if located is None and params.download == name:
             if name not in self._downloads:  # Another request may have started it meanwhile.
                 self._downloads[name] = EncoderDownload(name, medium)
@@ -196,8 +194,7 @@ class MediaDatasetEndpoints:
         await self._daemon.reload()
         await self._daemon.datasets.synchronize()
         prepared = answer.prepared
-        notes = [*prepared.notes, located.warning]
-        notes.append(describe_background_advice(medium, prepared.classes))
+        notes = [*prepared.notes, describe_background_advice(medium, prepared.classes)]
         n_examples = sum(prepared.classes.values())
         choices = list_class_choices(_count_classes(prepared))
         card = _draft_task(settings, prepared, choices).to_json()

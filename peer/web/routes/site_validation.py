@@ -193,10 +193,10 @@ def _find_obstacle(
     if progress is not None:
         contributors = progress.contributors or []
     members = [member for member in device.members if member.name in contributors]
-    older = [member.name for member in members if SITE_VALIDATION not in member.capabilities]
-    if older:
+    lacking = [member.name for member in members if SITE_VALIDATION not in member.capabilities]
+    if lacking:
         return (
-            f"Chinwag on {join_names(older)} is too old for validation by site.",
+            f"The software on {join_names(lacking)} lacks validation by site.",
             "update Chinwag there",
         )
     required = count_required_sites(task)

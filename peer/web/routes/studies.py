@@ -21,7 +21,6 @@ from protocol.signed_envelopes import card_id, sign_card
 from protocol.studies.messages import STUDIES_4, STUDY_UNITS
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import STUDY, Question, StudyCard
-from protocol.versions import parse_version
 from protocol.wire import decode
 
 from ...analytics.display import format_csv
@@ -88,8 +87,6 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 0.02
 
-QUANTILE_BINS_VERSION: Final = (0, 15, 0)
-"""The first release that answers private quantiles with a chosen number of bins."""
 
 MIN_SHOWN_SHARE: Final = 0.0005
 """The smallest share of a privacy budget that a message does not round to 0.0%."""
@@ -416,7 +413,6 @@ class StudyApi:
         only estimates the error of the result.
         """
         from ...analytics.queries.query_builder import build_question, predict_error
-        from ...analytics.queries.query_validation import QUANTILE_KINDS
 
         study = self.find_started_study(request)
         log = study.log
@@ -432,8 +428,6 @@ class StudyApi:
         )
         with _convert_study_errors():
             question = await asyncio.to_thread(build_question, *arguments)
-            if question.query.bins and question.query.kind in QUANTILE_KINDS:
-                self._require_quantile_bins(study)
             if params.dry_run:
                 return describe_answer(
                     question,
@@ -671,24 +665,6 @@ class StudyApi:
         if not outdated:
             return []
         return [f"Too old to take part in this study: {', '.join(outdated)}. Update Chinwag there."]
-
-    def _require_quantile_bins(self, study: StudyReporter) -> None:
-        """Raise ControlError if a participant would refuse quantiles with a number of bins, which
-        the others would have paid for by then.
-        """
-        participants = study.list_participants()
-        outdated = [
-            member["name"]
-            for member in self._daemon.status()["members"]
-            if member["name"] in participants
-            and parse_version(member["version"]) < QUANTILE_BINS_VERSION
-        ]
-        if outdated:
-            raise ControlError(
-                f"Chinwag on {', '.join(outdated)} is too old to choose the bins of quantiles.",
-                "update Chinwag there, or ask for a histogram with more bins",
-                Exit.REFUSED,
-            )
 
     async def _submit(self, study: StudyReporter, verb: str, **arguments: Any) -> None:
         await submit_command(

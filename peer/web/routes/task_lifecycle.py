@@ -14,7 +14,6 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from protocol.cards.task_record import MAX_EXPECTED
-from protocol.cards.task_requirements import STORED_STATISTICS
 from protocol.cards.task_revisions import is_covered_by_consent
 from protocol.cards.tasks import TASK, Task
 from protocol.signed_envelopes import card_id, sign_card
@@ -29,8 +28,8 @@ from ...core.tasks.participation import Participation
 from ...core.tasks.summary import check_size, describe
 from ...daemon.process_lifecycle import Daemon
 from ...drafting.network_view import Member, is_abandoned_by
-from ...drafting.planning import warn_of_fixed_settings
-from ...drafting.revision import Revision, warn_of_older_members
+from ...drafting.planning import warn_of_lacking_members
+from ...drafting.revision import Revision
 from ...learning.local_statistics import uses_stored_statistics
 from ...local_api.api_client import check_task_supported
 from ...operations.acceptance.joining import find_proposal
@@ -42,7 +41,6 @@ from ...schemas.responses import ResponseModel, TaskNamed
 from ...schemas.responses.tasks import ProposedValues
 from ...status.waits import WaitCause
 from ...text.errors import ControlError, Exit
-from ...text.formatting import join_names
 from ..routing import json_route, resolve_task
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Preview
@@ -132,21 +130,12 @@ def reject_revised(request: Request, task: Mapping[str, Any]) -> None:
         )
 
 
-def require_extensible(daemon: Daemon, summary: Mapping[str, Any]) -> None:
+def require_extensible(summary: Mapping[str, Any]) -> None:
     """Raise ControlError unless this device may add classes or categories to a task."""
     remedy = f"ask {summary['maintainer_name'] or 'a member that takes it over'} to run chinwag task revise with --class or --category"
     if not summary["accepts_proposals"]:
         raise ControlError(
             f"Only its author can add classes or categories to {summary['name']}.",
-            remedy,
-            Exit.REFUSED,
-        )
-    members = daemon.node.extensions.get(TaskLifecycle).versions.describe()
-    if summary["updates"] is None and (
-        older := [member["name"] for member in members if not member["is_current"]]
-    ):
-        raise ControlError(
-            f"Chinwag on {join_names(older)} is too old to follow a proposal.",
             remedy,
             Exit.REFUSED,
         )
@@ -276,15 +265,7 @@ class LifecycleEndpoints:
             # A contributor that has refused gossip must get the chance to take part again.
             _, contributors = self._daemon.node.ledger.state.get_latest(secure.task_id)
             participants = tuple(sorted({*participants, *contributors})[:MAX_EXPECTED])
-        members = msgspec.convert(lifecycle.versions.describe(), list[Member])
-        stores_statistics = len(members) < MAX_CONTRIBUTORS and all(
-            member.supports(STORED_STATISTICS) for member in members
-        )
-        tuning_warnings = warn_of_fixed_settings(members) if params.auto_tune else []
-        if tuning_warnings and params.model in (None, task.model):
-            raise ControlError(tuning_warnings[0], "update Chinwag there first", Exit.REFUSED)
-        if tuning_warnings:
-            params = msgspec.structs.replace(params, auto_tune=False)
+        stores_statistics = len(lifecycle.versions.describe()) < MAX_CONTRIBUTORS
         latest_aggregate, _ = self._daemon.node.ledger.state.get_latest(task_id)
         try:
             revised = params.apply(
@@ -310,7 +291,8 @@ class LifecycleEndpoints:
             if all(known["id"] != revision.hex() for known in self._daemon.tasks()):
                 raise explain_task_limit(self._daemon)
             await send_notice(self._daemon, "close", task_id, successor=revision)
-        warnings = tuning_warnings + warn_of_older_members(self._daemon.status(), summary)
+        members = msgspec.convert(lifecycle.versions.describe(), list[Member])
+        warnings = warn_of_lacking_members(revised.needs or (), revised.updates, members)
         if task.hides_device_totals and not revised.has_private_sums:
             warnings.append(OPEN_REVISION_WARNING)
         has_exact_model = uses_stored_statistics(task) and "weights" not in task.parts
@@ -359,10 +341,9 @@ class LifecycleEndpoints:
     def resolve_extensible(self, request: Request) -> tuple[TaskId, Mapping[str, Any]]:
         """Return the id and summary of the task to which a request would add classes or categories.
 
-        Raises ControlError if the task does not allow this or a member's software is too old to
-        support it.
+        Raises ControlError if the task does not allow this.
         """
         task, summary = resolve_task(self._daemon, request)
         reject_revised(request, summary)
-        require_extensible(self._daemon, summary)
+        require_extensible(summary)
         return task, summary

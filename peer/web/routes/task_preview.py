@@ -235,11 +235,7 @@ async def _build_draft(
         default_updates=load_default_updates(daemon.home),
         is_mine=owns_all_devices(daemon.home),
     )
-    bounds = None
-    if not all(member.is_current for member in network.members):
-        profile = await daemon.data_file.get_profile()
-        bounds = (profile["data"] or {}).get("private")
-    build = partial(build_task, network=network, now=int(daemon.clock.now()), bounds=bounds)
+    build = partial(build_task, network=network, now=int(daemon.clock.now()))
     linear = build(params.card, options)
     neural = None
     if params.shared_model is not None:

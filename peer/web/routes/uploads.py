@@ -23,15 +23,16 @@ StoreUpload = Callable[[str, AsyncIterable[bytes], str], Awaitable[Stored]]
 class TableLayout(RequestModel, frozen=True):
     """A request to change how a data file's header is read and how its rows are reshaped.
 
-    The fields take the values of the CLI options --header, --pivot and --carry. An empty string
-    turns an option off. `sheet` selects a sheet, database table or archive member. If it is null, a
-    stored file keeps its sheet.
+    The fields take the values of the CLI options --header, --pivot and --carry, and of a source's
+    `#encoding=`. An empty string turns an option off. `sheet` selects a sheet, database table or
+    archive member. If it is null, a stored file keeps its sheet.
     """
 
     sheet: str | None = None
     header: str = ""
     pivot: str = ""
     carry: str = ""
+    encoding: str = ""
 
     @property
     def options(self) -> dict[str, str]:

@@ -18,11 +18,17 @@ from protocol.signed_envelopes import card_id, sign_card
 from ..case import Level, case
 from ..fixtures import ROWS
 from ..peer_test_harness import Trial
-from ..reference_statistics import build_manifest
 from ..verdicts import Failed, Verdict
 from .dissemination import RECORDS, connect_observer, expect_forwarded, wrap_card
 from .restarts.notices import make_classifier_exchange
-from .secagg.cohort_fixtures import RANGE, compute_statistics, make_distinct_rows, start_new_task
+from .secagg.cohort_fixtures import (
+    RANGE,
+    accept_secagg_task,
+    compute_statistics,
+    make_distinct_rows,
+    make_fresh_cohort,
+    start_new_task,
+)
 from .task_fixtures import OWNER, TaskFixture, accept_task
 from .task_notices import send_notices
 
@@ -103,11 +109,9 @@ def long_mask(t: Trial) -> None:
     columns = tuple(Column(f"x{index}", False, None, -RANGE, RANGE) for index in range(130))
     rows = make_distinct_rows(t, [[*row[:2] * 65, row[2]] for row in ROWS])
     statistics = compute_statistics(rows)
-    cohort = start_new_task(t, rows, columns=columns)
-    cohort.arrays = build_manifest(statistics)
-    for member in cohort.members:
-        member.inputs = statistics
-    cohort.check_input(cohort.collect(cohort.members[0]), statistics)
+    cohort = make_fresh_cohort(t, accept_secagg_task(t, rows, columns=columns)).start_statistics()
+    cohort.set_inputs(statistics)
+    cohort.check_input(statistics)
     cohort.abort()
 
 

@@ -10,6 +10,7 @@ from typing import Final
 
 from cryptography import x509
 
+from protocol.backward_compat import LATER_CARDS
 from protocol.membership.identity import (
     BadCertificate,
     Identity,
@@ -125,7 +126,7 @@ def _add_rejected_case(
 
     def run(t: Trial) -> None:
         before = _get_certificate(t)
-        wire = t.handshake(capabilities=("inviter",))
+        wire = t.handshake(capabilities=(LATER_CARDS, "inviter"))
         wire.expect_alive()
         wire.deliver(message(t))
         if _get_certificate(t) != before:
@@ -202,4 +203,4 @@ _add_rejected_case("a leaf from an inviter that was not asked", _renew_by_other_
 
 @case("6.7.1", "a target that can issue certificates does not send RENEW", profile=RECORDS)
 def inviter_renews_itself(t: Trial) -> None:
-    t.handshake(capabilities=("inviter",)).expect_silence(1.0, [Renew])
+    t.handshake(capabilities=(LATER_CARDS, "inviter")).expect_silence(1.0, [Renew])

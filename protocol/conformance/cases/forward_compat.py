@@ -1,5 +1,5 @@
 """Conformance tests for signed documents from newer software, with unknown fields, values or
-address schemes (SPEC 2.5, 6.4.5, 6.5.8, 6.6.10, 7.1.8).
+address schemes (SPEC 2.5, 6.5.8, 6.6.10, 7.1.8).
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from protocol.wire import Structure
 from ..case import add_case, case
 from ..fixtures import ROWS
 from ..peer_test_harness import Trial
-from ..verdicts import Failed
 from .card_fields import TaskFields
 from .data_changes_and_leaving import check_not_contributing, make_statistics_exchange
 from .dissemination import (
@@ -25,10 +24,6 @@ from .dissemination import (
     RECORDS,
     check_card_forwarded,
     check_card_rejected,
-    collect_greeting,
-    connect_observer,
-    expect_not_forwarded,
-    extract_cards,
     wrap_card,
 )
 from .sample_messages import pack, to_fields
@@ -80,48 +75,6 @@ def _add_unknown_field_cases(kind: str) -> None:
         lambda t: check_card_forwarded(t, kind, make_card(t, kind, UNKNOWN_FIELD)),
         profile=RECORDS,
     )
-
-    def not_in_a_greeting(t: Trial) -> None:
-        # A target only advertises records of peers it has met, so the sender must be the record's
-        # subject.
-        me, later = t.kit.new_member(), make_card(t, kind, UNKNOWN_FIELD)
-        if kind == "record":
-            later = sign_card(
-                kind, pack(with_unknown_field(to_fields(t.kit.make_record()))), me.key
-            )
-        t.handshake(me).deliver(wrap_card(kind, later))
-        if later in collect_legacy_cards(t):
-            raise Failed("the target sent the card to a peer without `later-cards`")
-
-    add_case(
-        "6.4.5",
-        f"a {kind} with an unknown field is not forwarded to legacy peers",
-        lambda t: check_withheld_from_legacy(t, kind, make_card(t, kind, UNKNOWN_FIELD)),
-        profile=RECORDS,
-    )
-    add_case(
-        "6.4.5",
-        f"a {kind} with an unknown field is not sent to a new legacy peer",
-        not_in_a_greeting,
-        profile=RECORDS,
-    )
-
-
-def check_withheld_from_legacy(t: Trial, kind: str, later: bytes) -> None:
-    """Check that the tested peer does not gossip `later`, a signed document in a newer format, to
-    peers too old to parse it.
-    """
-    seen, wire = connect_observer(t, capabilities=()), t.handshake()
-    wire.deliver(wrap_card(kind, later))
-    expect_not_forwarded(seen, later, kind)
-
-
-def collect_legacy_cards(t: Trial) -> set[bytes]:
-    """Connect as a peer of the first release, and return the signed documents (such as task
-    definitions) that the tested peer sends.
-    """
-    messages = collect_greeting(t, tasks=bytes(32), revocations=bytes(32), capabilities=())
-    return {card for message in messages for card in extract_cards(message)}
 
 
 for _kind in CARD_MESSAGES:

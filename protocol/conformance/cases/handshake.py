@@ -8,7 +8,7 @@ from protocol.backward_compat import LATER_CARDS
 from protocol.frames import message_frame
 from protocol.messages import CloseCode, Hello
 
-from ..case import case
+from ..case import Level, case
 from ..peer_test_harness import Trial
 from ..verdicts import Failed, Unclean
 from .framing import frame_header
@@ -37,7 +37,7 @@ def more_versions(t: Trial) -> None:
 
 @case("3.3.7", "the dialer's HELLO has unknown capabilities")
 def unknown_capabilities(t: Trial) -> None:
-    t.handshake(capabilities=("teleport", "x" * 32)).expect_alive()
+    t.handshake(capabilities=(LATER_CARDS, "teleport", "x" * 32)).expect_alive()
 
 
 @case("3.3.7", "the target advertises `later-cards`")
@@ -66,3 +66,9 @@ def handshake_byte_limit(t: Trial) -> None:
     hello = message_frame(t.kit.hello())
     wire.send(frame_header(0x80, 16_380 - len(hello)) + bytes(16_380 - len(hello)) + hello)
     wire.expect_alive()
+
+
+@case("3.3.7", "a member without `later-cards` is refused with VERSION", level=Level.SHOULD)
+def later_cards_required(t: Trial) -> None:
+    wire = t.handshake(t.kit.new_member(), capabilities=())
+    wire.expect_close(CloseCode.VERSION)

@@ -4,6 +4,7 @@ network has grown.
 
 from __future__ import annotations
 
+from protocol.backward_compat import LATER_CARDS
 from protocol.cards.tasks import Column, Target
 from protocol.messages import Records
 
@@ -19,7 +20,8 @@ def check_task_accepted(t: Trial, card: bytes) -> None:
 
 @case("3.3.7", "a HELLO with 32 capabilities, 16 versions and the longest texts")
 def largest_hello(t: Trial) -> None:
-    capabilities = tuple(f"unknown-{index}-".ljust(32, "x") for index in range(32))
+    unknown = [f"unknown-{index}-".ljust(32, "x") for index in range(31)]
+    capabilities = (*unknown, LATER_CARDS)
     t.handshake(
         capabilities=capabilities, versions=(1, *range(241, 256)), agent="x" * 64
     ).expect_alive()

@@ -20,7 +20,6 @@ from ..peer_test_harness import Trial
 from .card_fields import ColumnFields
 from .dissemination import RECORDS, check_card_forwarded, check_card_ignored
 from .exchange_fixtures import check_arrays_close
-from .forward_compat import check_withheld_from_legacy
 from .sample_messages import pack, to_fields
 from .task_fixtures import OWNER, accept_task, make_manifest
 from .tasks import make_task
@@ -96,7 +95,7 @@ BAD: Final[Mapping[str, tuple[str, Sequence[ColumnFields]]]] = {
     "an empty category list": ("2.5.6", [{**ICU, "texts": []}]),
     "a column whose source is a number": ("2.5.6", [{**ICU, "source": 1}]),  # type: ignore[typeddict-item]
 }
-"""Invalid columns and the clause they violate. Older peers do not know these rules and may forward
+"""Invalid columns and the clause they violate. A peer need not know these rules and may forward
 such cards.
 """
 
@@ -133,11 +132,6 @@ for _what, (_clause, _columns) in BAD.items():
 )
 def missing_requirement(t: Trial) -> None:
     check_card_ignored(t, "task", make_card(t, [ICU], needs=()))
-
-
-@case("6.4.5", "a task with a derived column is withheld from legacy peers", profile=RECORDS)
-def legacy_peer_excluded(t: Trial) -> None:
-    check_withheld_from_legacy(t, "task", make_card(t, [ICU]))
 
 
 # Encoded values.

@@ -7,25 +7,21 @@ themselves known, and in the message that shows a contribution.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from dataclasses import replace
 from typing import Any, Final
 
 from protocol.cards.task_record import PER_SITE
 from protocol.cards.task_requirements import LEDGER
-from protocol.messages import Accept, Collect, Entry, Propose, Records, Revocation
+from protocol.messages import Accept, Entry, Propose, Records, Revocation
 from protocol.release_rule.statements import Account, Offer, Stage, Statements, Status
 
 from ..peer_test_harness import Trial
 from .data_changes_and_leaving import make_statistics_exchange
 from .dissemination import revoke_by_root
 from .exchange_fixtures import POLL_S
-from .secagg.admission import UNKNOWN_COHORT
-from .secagg.cohort_fixtures import CARD, CohortMember, connect_member, make_cohort
-from .secagg.release_ledger import sign_statement
+from .secagg.cohort_fixtures import CARD, CohortMember, connect_member, sign_statement
 from .task_fixtures import announce_task, offer_task
 
 OPEN: Final = "open"
-NO_POLICY: Final = "no update policy"
 BATCHED: Final = "batched"
 UPDATE_POLICIES: Final = (BATCHED, PER_SITE, "immediate")
 
@@ -106,32 +102,8 @@ class OpenGroup(Group):
         return isinstance(message, Accept | Propose)
 
 
-class CohortGroup(Group):
-    """Members of a secure task without an update policy, who form a cohort (SPEC 5.9)."""
-
-    _bystander: CohortMember | None = None
-
-    def add_member(self, *, is_fresh: bool) -> None:
-        member = connect_member(self.trial)
-        self.members.append(replace(member, last=None if is_fresh else UNKNOWN_COHORT))
-        self._cohort = make_cohort(self.trial, self.fixture, self.members)
-
-    def add_bystanders(self) -> None:
-        self._bystander = connect_member(self.trial)
-
-    def invite(self) -> None:
-        if self._bystander is not None:
-            # It advertises a fresh input, but the cohort does not list it. Any 32 bytes are a key.
-            entry = self._cohort.entry(self.members[0], key=self._bystander.me.peer)
-            self._bystander.wire.send_messages(entry)
-        self._cohort.send_entries()
-
-    def is_contribution(self, message: object) -> bool:
-        return isinstance(message, Collect)
-
-
 class PlanningGroup(Group):
-    """Members of a secure task with an update policy, who publish offers (SPEC 10)."""
+    """Members of a secure task, who publish offers (SPEC 10)."""
 
     def add_member(self, *, is_fresh: bool) -> None:
         self.members.append(self._connect(Status.READY, is_fresh=is_fresh))
@@ -162,9 +134,7 @@ def list_capabilities(policy: str | None) -> tuple[str, ...]:
 
 
 def create_group(t: Trial, policy: str, **changes: Any) -> Group:
-    """Offer the tested peer a task that is `OPEN`, has `NO_POLICY`, or has an update policy."""
+    """Offer the tested peer a task that is `OPEN` or has an update policy."""
     if policy == OPEN:
         return OpenGroup(t, **changes)
-    if policy == NO_POLICY:
-        return CohortGroup(t, **{**CARD, **changes})
-    return PlanningGroup(t, **{**CARD, **changes}, updates=policy, needs=(LEDGER,))
+    return PlanningGroup(t, **{**CARD, **changes, "updates": policy})

@@ -1,7 +1,7 @@
 """Cases for each threshold of a task card, just short of its limit and at it (SPEC 5.9, 7.2, 10).
 
-A peer usually reads a threshold in one place for open tasks, and in others for secure tasks with
-and without an update policy. Every row of `THRESHOLDS` therefore gives one case for each of them.
+A peer usually reads a threshold in one place for open tasks, and in others under each update
+policy. Every row of `THRESHOLDS` therefore gives one case for each of them.
 The limits differ from the defaults and from those of the other cases, so no constant passes.
 """
 
@@ -20,20 +20,16 @@ from ..peer_test_harness import Trial
 from ..verdicts import Failed, Hung
 from .exchange_fixtures import READY_S
 from .secagg.absent_devices import ScriptedFleet
-from .secagg.admission import check_last, wait_for_last
-from .secagg.cohort_fixtures import OTHER_ROWS, make_distinct_rows, start_new_task
+from .secagg.cohort_fixtures import OTHER_ROWS, make_distinct_rows
 from .secagg.unattended_devices import SILENCE_S, fetch_settled_offer
 from .task_fixtures import OWNER, TaskFixture
 from .threshold_groups import (
     BATCHED,
-    NO_POLICY,
     OPEN,
     UPDATE_POLICIES,
     create_group,
     list_capabilities,
 )
-
-SECURE: Final = (NO_POLICY, *UPDATE_POLICIES)
 
 LIMIT: Final = 5
 """The limit on rows and on peers."""
@@ -74,20 +70,17 @@ COLLUDERS: Final = (
 )
 
 THRESHOLDS: Final = (
-    *(
-        Threshold(
-            clause,
-            "the quorum of fresh inputs is `colluders` + 2",
-            policies,
-            Thresholds(3, 4, colluders=2),
-            COLLUDERS,
-        )
-        for clause, policies in (("5.9.5", [NO_POLICY]), ("10.2.2", UPDATE_POLICIES))
+    Threshold(
+        "10.2.2",
+        "the quorum of fresh inputs is `colluders` + 2",
+        UPDATE_POLICIES,
+        Thresholds(3, 4, colluders=2),
+        COLLUDERS,
     ),
     Threshold(
         "7.2.2",
         "a peer contributes with `min_rows` usable rows, and not with fewer",
-        (OPEN, *SECURE),
+        (OPEN, *UPDATE_POLICIES),
         Thresholds(LIMIT, 3),
         (
             Step("it has 4 rows, and `min_rows` is 5", LIMIT - 1, n_fresh=3),
@@ -100,7 +93,7 @@ THRESHOLDS: Final = (
     Threshold(
         "7.2.2",
         "a peer contributes among `min_peers` participants, and not among fewer",
-        (OPEN, *SECURE),
+        (OPEN, *UPDATE_POLICIES),
         Thresholds(3, LIMIT),
         (
             Step("4 peers take part, and `min_peers` is 5", LIMIT, n_fresh=3),
@@ -111,7 +104,7 @@ THRESHOLDS: Final = (
     Threshold(
         "5.9.7",
         "a peer contributes with `max_rows` usable rows, and not with more",
-        SECURE,
+        UPDATE_POLICIES,
         Thresholds(3, 3, max_rows=LIMIT),
         (
             Step("it has 6 rows, and `max_rows` is 5", LIMIT + 1, n_fresh=2),
@@ -167,16 +160,6 @@ def check_new_rows(policy: str, t: Trial) -> None:
     fleet.expect_offer(lambda offer: offer.is_fresh, "an offer of `min_rows` new rows as fresh")
 
 
-def check_new_rows_in_cohort(_: str, t: Trial) -> None:
-    rows = make_rows(t)
-    cohort = start_new_task(t, rows[:LIMIT], thresholds=Thresholds(LIMIT, 3)).abort()
-    accept_with_unusable_rows(cohort.fixture, rows[:-1])
-    cohort.members[0].wire.pause(SILENCE_S)
-    check_last(cohort.next().open(), cohort.last)
-    cohort.fixture.accept(rows)
-    wait_for_last(cohort, None)
-
-
 def check_end(policy: str, t: Trial) -> None:
     ends = int(t.wall() + 2 * READY_S)
     early = create_group(t, policy, thresholds=Thresholds(3, 3), ends=ends)
@@ -202,7 +185,7 @@ def add_cases(
             f"{policy}: {title}",
             profile=OWNER,
             is_slow=check is check_end,
-            is_optional=policy not in (OPEN, NO_POLICY, BATCHED),
+            is_optional=policy not in (OPEN, BATCHED),
             needs_secagg=policy != OPEN,
             varies_setting=True,
         )
@@ -213,6 +196,5 @@ for _each in THRESHOLDS:
     add_cases(_each.clause, _each.title, _each.policies, partial(check_threshold, _each))
 
 _NEW_ROWS: Final = "`min_rows` new usable rows are fresh, and fewer are not"
-add_cases("5.9.4", _NEW_ROWS, [NO_POLICY], check_new_rows_in_cohort)
 add_cases("10.6.1", _NEW_ROWS, UPDATE_POLICIES, check_new_rows)
-add_cases("7.2.3", "a peer contributes before `ends`, and not after it", SECURE, check_end)
+add_cases("7.2.3", "a peer contributes before `ends`, and not after it", UPDATE_POLICIES, check_end)

@@ -1,5 +1,7 @@
 """A script's task is unmasked only for lack of devices, or if the script says so."""
 
+from pathlib import Path
+
 import numpy as np
 import pytest
 
@@ -18,7 +20,7 @@ def submit(index, model, current):
     current.submit(examples=10)
 
 
-def test_open_invite_or_the_owners_default_makes_a_pair_mask(monkeypatch, capsys):
+def test_open_invite_or_the_owners_default_makes_a_pair_mask(capsys):
     def start(name, **options):
         with chinwag.participate(name, {"w": np.zeros(1)}, home=home, timeout=1, **options) as run:
             [current.submit(examples=10) for current in run.rounds(4)]
@@ -31,9 +33,11 @@ def test_open_invite_or_the_owners_default_makes_a_pair_mask(monkeypatch, capsys
         control = Control.of(home)
         train_together(peers, "pair", [{"w": np.zeros(1)} for _ in peers], submit)
         assert list_privacy("pair") == ["open"]
-        with monkeypatch.context() as patch:
-            patch.setenv("CHINWAG_DEFAULT_PRIVACY", "sums")
-            assert choose_settings(home, {}, None) == {"protocol": "synchronous"}
+        config = Path(home, "config.toml")
+        original = config.read_text()
+        config.write_text(original.replace("[peer]\n", '[peer]\ndefault_privacy = "sums"\n'))
+        assert choose_settings(home, {}, None) == {"protocol": "synchronous"}
+        config.write_text(original)
 
         control.post("/invites", {})
         assert choose_settings(home, {"protocol": "gossip"}, None) == {"protocol": "gossip"}

@@ -10,10 +10,10 @@ TOTALS = "peer/learning/secagg/carried_statistics.py"
 
 ABSENT_DEVICE_MUTANTS = (
     Mutant(
-        "sends-attendance-to-older-peers",
-        "peer/core/release_rule/replication.py",
-        "return offer is None or offer.attendance is None",
-        "return True",
+        "counts-part-of-a-family",
+        "protocol/capabilities.py",
+        "drop_incomplete_families(unpack_capabilities(hello.capabilities))",
+        "unpack_capabilities(hello.capabilities)",
         ("20.1.1",),
     ),
     Mutant(

@@ -66,16 +66,6 @@ HISTORY_MISTAKES = (
     ),
     (
         Mutant(
-            "saves-only-two-contributions",
-            "tests/interop/js/contributions.js",
-            "sums: this.sums, rows",
-            "sums: this.sums.slice(-2), rows",
-            ("5.9.4",),
-        ),
-        "20.1.3",
-    ),
-    (
-        Mutant(
             "zero-is-missing",
             "tests/interop/js/statistics.js",
             "const isPresent = values[k] !== null;",

@@ -31,7 +31,7 @@ def hook_message(name):
 
 
 HOOKS = {
-    "Task": Hook("tasks.js", "const hasLaterFields =", "opened.value"),
+    "Task": Hook("tasks.js", "return { ...opened, card };\n}", "opened.value"),
     "TaskNotice": Hook("notices.js", "return { ...value, sequence:", "value"),
     "DeviceStatistics": Hook("stored_statistics.js", "return (value.state ===", "value"),
     "Offer": Hook("statements.js", "const subject = nameSubject(", "from && statement.offer"),
@@ -42,7 +42,6 @@ HOOKS = {
 CONDITIONS = {
     "": "true",
     "open": 'root.privacy === "open"',
-    "no policy": 'root.privacy === "sums" && !root.updates',
     "batched": 'root.updates === "batched"',
 }
 """The kinds of task to which a mutant can be confined. A peer reads a threshold once in each."""
@@ -108,23 +107,16 @@ NO_GROUPS = "Unobservable: tasks are not divided into groups with a peer that la
 
 SETTINGS = (
     # Thresholds and other fields of the card that protect privacy
-    Setting("Task.thresholds.colluders", "5.9.5", kind="no policy"),
     Setting("Task.thresholds.colluders", PLANS, kind="batched"),
     Setting("Task.thresholds.min_rows", "7.2.2", 1, kind="open"),
-    Setting("Task.thresholds.min_rows", "5.9.4 7.2.2", 3, kind="no policy"),
     Setting("Task.thresholds.min_rows", "7.2.2 10.6", 3, kind="batched"),
     Setting("Task.thresholds.min_peers", "7.2.2", 1, kind="open"),
-    Setting("Task.thresholds.min_peers", "5.9.3 7.2.2", 3, kind="no policy"),
     Setting("Task.thresholds.min_peers", "7.2.2 10.2.2", 3, kind="batched"),
-    Setting("Task.thresholds.max_rows", "5.9.7 5.9.8", kind="no policy"),
     Setting("Task.thresholds.max_rows", "5.9.7 10.2.2 20.1.6", kind="batched"),
-    *(Setting("Task.ends", "7.2.3", kind=kind) for kind in ("open", "no policy", "batched")),
+    *(Setting("Task.ends", "7.2.3", kind=kind) for kind in ("open", "batched")),
     Setting("Task.privacy", "5.9.12", "open", state="sums"),
     Setting("Task.updates", "10.2.2"),
     # What the members say about their rows and waivers
-    Setting("Entry.last", "5.9.5"),
-    Setting("Entry.at_once", "5.9.5"),
-    Setting("Entry.is_again", "5.9.5"),
     Setting("Entry.permit", "10.2.2 20.1.3"),
     Setting("Offer.is_fresh", "10.2.2", True),
     Setting("Offer.is_current", f"{PLANS} 10.2.2/2"),
@@ -196,11 +188,7 @@ SETTINGS = (
     Setting("Task.columns.is_gappy", "7.3.2 7.3.3 7.5.2", False),
     Setting("Task.columns.low", "7.3.1 7.3.5", kind="open"),
     Setting("Task.columns.high", "7.3.1 7.3.5", kind="open"),
-    Setting("Task.columns.low", "7.3.11", kind="no policy"),
-    Setting("Task.columns.high", "7.3.11", kind="no policy"),
     Setting("Task.columns.low", "7.3.11 20.1.3", kind="batched"),
-    Setting("Task.target.low", "7.3.11", kind="no policy"),
-    Setting("Task.target.high", "7.3.11", kind="no policy"),
     Setting("Task.target.low", "7.3.11 20.1.3", kind="batched"),
     Setting("Task.columns.is_other", "7.1.11 7.3.3 12.2.2/1"),
     Setting("Task.columns.part", "7.1.11", "year-sin", "years"),
@@ -220,6 +208,7 @@ SETTINGS = (
 OTHER_FIELDS = {
     # The peer does not read these.
     *("abandoned", "request", "successor", "is_unreadable", "unit", "plan", "share"),
+    *("last", "at_once", "is_again"),
     # It only validates these, or declines the tasks that have them.
     *("needs", "settings", "size", "gamma", "hidden", "strategy", "solver", "seed", "is_category"),
     *("epsilon", "min_version", "clusters", "prunes_clusters", "cluster_names", "extra_targets"),

@@ -5,10 +5,8 @@ Each must fail a case of the profile `restart` for one of its clauses.
 
 from .mutant import Mutant
 
-CONTRIBUTIONS = "tests/interop/js/contributions.js"
 EXCHANGE = "tests/interop/js/exchange.js"
 LEDGER = "tests/interop/js/ledger.js"
-LEGACY_SECAGG = "tests/interop/js/legacy_secagg.js"
 NOTICES = "tests/interop/js/notices.js"
 PARTICIPATION = "tests/interop/js/participation.js"
 PEER = "tests/interop/js/peer.js"
@@ -193,16 +191,6 @@ JAVASCRIPT_MUTANTS = (
         "this.highest = this.record.cohort;",
         "this.record.cohort = 0;",
         ("5.9.9",),
-    ),
-    Mutant(
-        "erases-history",
-        LEGACY_SECAGG,
-        "return { sums: this.history.sums };",
-        "return {};",
-        ("5.9.4",),
-    ),
-    Mutant(
-        "forgets-contributed-rows", CONTRIBUTIONS, "rows: this.last }", "rows: null }", ("5.9.4",)
     ),
     Mutant(
         "lists-snapshot-late",

@@ -588,11 +588,11 @@ LATER = (
         ("2.5.4",),
     ),
     Mutant(
-        "sends-new-cards-to-legacy-peers",
-        "peer/core/overlay/connection_table.py",
-        "is_legacy_compatible(kind, card)",
-        "True",
-        ("6.4.5",),
+        "admits-members-without-later-cards",
+        "peer/core/connections.py",
+        "if LATER_CARDS not in hello.capabilities:",
+        "if False:",
+        ("3.3.7",),
     ),
     Mutant("rejects-unknown-schemes", RECORDS, r'r"[a-z][a-z0-9+.-]*://.+"', '"(?!)"', ("6.5.8",)),
     Mutant(
@@ -650,7 +650,7 @@ TASK_CARDS = (
     Mutant(
         "derived-columns-count-as-legacy",
         "protocol/backward_compat.py",
-        "_decode_body(kind, body, EXTENSIBLE_SCHEMA)",
+        "_decode_body(kind, body, BASE_SCHEMA)",
         "_decode_body(kind, body)",
         ("2.5.6",),
     ),

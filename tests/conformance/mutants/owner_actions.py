@@ -67,7 +67,7 @@ ROWS = (
     Mutant(
         "tasks-never-end",
         "peer/core/tasks/sharing_state.py",
-        "(self.ends is not None and now >= self.ends)",
+        "self.ends is not None and now >= self.ends",
         "False",
         ("7.2.3",),
     ),

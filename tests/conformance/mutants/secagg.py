@@ -10,13 +10,11 @@ MASKS, ROSTERS, SUMS, TASKS = (
     "protocol/secagg/session.py",
     "protocol/cards/tasks.py",
 )
-SUMMING, SHOWN, SUMMED = (
+SUMMING, SUMMED = (
     "peer/core/secagg/sessions.py",
-    "peer/core/secagg/contribution_history.py",
     "peer/core/secagg/statistics.py",
 )
 FORMATION, REQUESTS = "protocol/secagg/cohort_formation.py", "protocol/secagg/input_requests.py"
-LEGACY = "protocol/release_rule/legacy_policy.py"
 LEARNED = "peer/learning/stats/sufficient_statistics.py"
 TRAINING = "peer/learning/secagg/training.py"
 
@@ -64,13 +62,6 @@ MASKED = (
         MASKS,
         "except ValueError:\n        return None",
         "except ValueError:\n        return bytes(32)",
-        ("5.9.8",),
-    ),
-    Mutant(
-        "scale-ignores-max-rows",
-        TRAINING,
-        "task.thresholds.max_rows or DEFAULT_MAX_ROWS)",
-        "DEFAULT_MAX_ROWS)",
         ("5.9.8",),
     ),
     Mutant(
@@ -160,31 +151,14 @@ ENTERED = (
         "                pass",
         ("5.9.3",),
     ),
-    Mutant(
-        "ignores-min-changed-rows",
-        SHOWN,
-        "changed < self._min_changed_rows:",
-        "changed < 1:",
-        ("5.9.4",),
-    ),
-    Mutant(
-        "restored-rows-count-as-fresh", SHOWN, "return NEITHER if ", "return None if ", ("5.9.4",)
-    ),
-    Mutant(
-        "released-rows-count-as-fresh",
-        SHOWN,
-        "            return self._entries[-1].company + self._entries[-1].roster",
-        "            return None",
-        ("5.9.4",),
-    ),
 )
 
 ALLOWED = (
     Mutant(
-        "accepts-two-fresh-inputs",
-        LEGACY,
-        ">= standing.colluders + 2:",
-        ">= standing.colluders + 1:",
+        "starts-without-a-members-permit",
+        FORMATION,
+        "all(entry.permit == participant.permit for",
+        "all(entry.permit in (None, participant.permit) for",
         ("5.9.5",),
     ),
     Mutant(
@@ -192,7 +166,7 @@ ALLOWED = (
         "protocol/cards/task_record.py",
         "return self.thresholds.colluders or DEFAULT_COLLUDERS",
         "return DEFAULT_COLLUDERS",
-        ("5.9.5",),
+        ("5.9.3",),
     ),
     Mutant(
         "starts-after-four-entries",
@@ -208,45 +182,14 @@ ALLOWED = (
         "if False:",
         ("5.9.5",),
     ),
-    Mutant(
-        "repeats-completed-sum",
-        LEGACY,
-        "if standing.is_owed and members_digest",
-        "if members_digest",
-        ("5.9.5",),
-    ),
-    Mutant(
-        "repeats-with-changed-members",
-        LEGACY,
-        "all(last is None or last[:32] == members_digest for last in lasts)",
-        "True",
-        ("5.9.5",),
-    ),
-    Mutant(
-        "ignores-other-cohort-releases", LEGACY, " if last[32:] not in elsewhere)", ")", ("5.9.5",)
-    ),
-    Mutant(
-        "repeats-with-changed-rows",
-        LEGACY,
-        "members_digest not in standing.elsewhere and ",
-        "",
-        ("5.9.5",),
-    ),
-    Mutant(
-        "assumes-new-member-waiver",
-        LEGACY,
-        "in entries.items() if entry.at_once}",
-        "in entries.items() if entry.at_once or not entry.last}",
-        ("5.9.5",),
-    ),
 )
 
 SHARED = (
     Mutant(
         "contribution-is-not-persisted",
         SUMMING,
-        "Persist(part.begin_contribution(cohort, agreed.basis))",
-        "Persist(part.begin_contribution(cohort, agreed.basis)[:0])",
+        "Persist((part.begin_contribution(cohort),))",
+        "Persist((part.begin_contribution(cohort),)[:0])",
         ("5.9.9",),
     ),
     Mutant(
@@ -307,13 +250,6 @@ RANGED = (
         LEARNED,
         "np.asarray((y - middle) / half)",
         "np.asarray(y)",
-        ("7.3.11",),
-    ),
-    Mutant(
-        "skips-secagg-year-handling",
-        LEARNED,
-        'if task.has_private_sums and column.part == "years":',
-        "if False:",
         ("7.3.11",),
     ),
 )

@@ -256,8 +256,8 @@ HANDSHAKE = (
     Mutant(
         "close-is-answered",
         CONNECTION,
-        '                return Closed(code, False, f"the other side closed: {close_name(code)}"), b""',
-        '                return Closed(code, False, f"the other side closed: {close_name(code)}"), message_frame(Close(code=0))',
+        '                return Closed(code, False, describe_close(code)), b""',
+        "                return Closed(code, False, describe_close(code)), message_frame(Close(code=0))",
         ("3.8.2", "3.8.3"),
     ),
     Mutant(

@@ -35,9 +35,8 @@ function encodeHeader(family, n) {
 class Reader {
   offset = 0;
   values = 0;
-  /** The unknown enum values in an extensible structure. `hasUnknownFields` records whether any field was skipped. */
+  /** The unknown enum values in an extensible structure. */
   unknownValues = [];
-  hasUnknownFields = false;
 
   constructor(bytes, isExtensible = false) {
     this.bytes = bytes;
@@ -208,7 +207,6 @@ export function structure(fields, pairs = []) {
         const index = names.indexOf(name);
         if (index < 0 && reader.isExtensible) {
           skipValue(reader);
-          reader.hasUnknownFields = true;
           last = names.length;
           continue;
         }
@@ -267,7 +265,7 @@ function skipValue(reader, depth = 1) {
 }
 
 /**
- * Decode a structure that a newer version may have extended (2.5). Return the known fields as `value`, together with `hasUnknownFields` and
+ * Decode a structure that a newer version may have extended (2.5). Return the known fields as `value`, together with
  * the list of unknown enum values.
  */
 export function decodeExtensible(codec, data) {
@@ -275,7 +273,7 @@ export function decodeExtensible(codec, data) {
   const reader = new Reader(data, true);
   const value = codec.read(reader);
   if (reader.offset !== data.length) throw new EncodingError("TrailingBytes");
-  return { value, hasUnknownFields: reader.hasUnknownFields, unknownValues: reader.unknownValues };
+  return { value, unknownValues: reader.unknownValues };
 }
 
 /** Return the canonical encoding of a value. The inverse, decode(), throws only EncodingError. */

@@ -13,7 +13,6 @@
 //   --accept TASK             Also accept the task with this name (repeatable).
 //   --name NAME               Set the device name.
 //   --period SECONDS          Set the interval between proposals.
-//   --at-once                 Waive the release rule in secure tasks without an update policy.
 //
 // Owner commands are read from standard input, one per line: "invite" and "inviter" (which create a link), "accept TASK FILE.csv HOLDOUT",
 // "leave TASK" and "erase TASK". This is the interface that `chinwag conformance check --peer` expects.
@@ -39,7 +38,6 @@ const { values, positionals } = parseArgs({
     accept: { type: "string", multiple: true, default: [] },
     name: { type: "string", default: "second" },
     period: { type: "string", default: "0.2" },
-    "at-once": { type: "boolean" },
   },
 });
 const report = (event) => process.stdout.write(`${JSON.stringify(event)}\n`);
@@ -55,7 +53,6 @@ const rows = store.read("rows.csv");
 const card = store.read("task.card");
 const peer = new Peer({
   identity: store.identity(), store, rows: rows && readCsv(rows.toString()), name: values.name, period: +values.period, report,
-  waivesReleaseRule: values["at-once"],
   accepts: (task) => card?.equals(task.card) || values.accept.includes(task.value.name),
 });
 if (card) peer.addTask(card);

@@ -5,7 +5,6 @@ import { DriftCorrection } from "./drift.js";
 import { isHigher } from "./exchange.js";
 import { ResultTransfer } from "./results.js";
 import { encodeRows, computeMoments } from "./statistics.js";
-import { LegacyAggregation } from "./legacy_secagg.js";
 import { PlannedAggregation } from "./planned_secagg.js";
 import { resolveThresholds } from "./tasks.js";
 import { GossipWeights } from "./weights.js";
@@ -22,8 +21,7 @@ export class TaskParticipation {
     const samples = encodeRows(this.task, rows);
     this.rows = samples.length;
     this.hasLeft = saved?.hasLeft ?? false;
-    const Aggregation = this.task.updates ? PlannedAggregation : LegacyAggregation;
-    this.secagg = this.task.privacy === "sums" ? new Aggregation(this, samples, saved?.statistics) : null;
+    this.secagg = this.task.privacy === "sums" ? new PlannedAggregation(this, samples, saved?.statistics) : null;
     this.statistics = this.secagg ?? new GossipStatistics(this, computeMoments(this.task, samples), saved?.statistics);
     if (saved?.erasedEpoch) this.statistics.epoch = { number: saved.erasedEpoch, starter: peer.me };
     this.results = new ResultTransfer(this);

@@ -53,10 +53,10 @@ export class Peer {
 
   /**
    * Restore a peer from `store`. `rows` is the local dataset, `accepts(task)` returns true for tasks that the owner has accepted, and
-   * `report` receives events. `waivesReleaseRule` waives the release rule for this device (4.23).
+   * `report` receives events.
    */
-  constructor({ identity, store, rows, accepts, name, period, waivesReleaseRule, report }) {
-    Object.assign(this, { identity, store, rows, accepts, name, period, waivesReleaseRule, report });
+  constructor({ identity, store, rows, accepts, name, period, report }) {
+    Object.assign(this, { identity, store, rows, accepts, name, period, report });
     this.chain = readChain(identity.root, identity.authority, identity.leaf, null);
     this.me = hex(this.chain.peer);
     this.network = this.chain.root.holder;
@@ -169,6 +169,7 @@ export class Peer {
 
   /** Resolve duplicate connections (3.7.2), then send the initial messages (3.3.9). */
   onOpen(connection, hello) {
+    if (!hello.capabilities.includes("later-cards")) throw new CloseError("VERSION", "the other side lacks later-cards");
     const now = nowSeconds();
     this.lastSeenAt.set(connection.peer, now);
     for (const other of [...this.connections]) {
@@ -431,9 +432,8 @@ export class Peer {
     }
   }
 
-  /** Send cards, omitting extended ones that a legacy peer would reject (6.4.5). */
   #sendCards(connection, name, opened) {
-    const cards = opened.filter((o) => o.isLegacyEncoding || connection.capabilities.has("later-cards")).map((o) => o.card);
+    const cards = opened.map((o) => o.card);
     if (name === "Records") while (cards.length) connection.send(name, { cards: cards.splice(0, 16) });
     else for (const card of cards) connection.send(name, { card });
   }

@@ -123,12 +123,12 @@ export class SecureAggregation extends ExchangePart {
   // Cohort formation.
 
   /** Handle ENTRY. A changed key means that the member restarted, so the masks of a running aggregation will not cancel. */
-  onEntry(connection, { number, starter, members, key, last, at_once, is_again, group, permit }, now) {
+  onEntry(connection, { number, starter, members, key, group, permit }, now) {
     if (group || !isValidCohort({ starter, members }) || !this.participation.isPlausibleEpoch({ number }, now)) return;
     this.highest = Math.max(this.highest, number);
     const cohort = this.#registerCohort(createCohort(this.id, { number, starter, members }));
     const before = cohort.entries.get(connection.peer);
-    if (!cohort.steps?.length) cohort.entries.set(connection.peer, { key, last, at_once, is_again, permit });
+    if (!cohort.steps?.length) cohort.entries.set(connection.peer, { key, permit });
     else if (before && !before.key.equals(key)) this.abortSession(cohort);
     // A member that is behind, or that has joined anew, has not seen this peer's ENTRY.
     const isBehind = this.cohort && isHigher(this.cohort.rank, cohort.rank);

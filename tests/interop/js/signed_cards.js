@@ -18,13 +18,12 @@ export function signCard(kind, structure, value, key) {
 /**
  * Verify and decode a card, and return its signer, id, body and value. Throw if the card is invalid.
  *
- * `unknownValues` lists enum values from a newer version. A card with unknown values or fields is not in the legacy encoding, so it is
- * forwarded only to peers that support extensions (6.4.5).
+ * `unknownValues` lists enum values from a newer version.
  */
 export function decodeCard(kind, structure, card) {
   const { body, key, signature } = decode(Signed, card);
   if (!isSignedBy(key, buildSigningInput(kind, body), signature)) throw new EncodingError("Signature");
-  const { value, unknownValues, hasUnknownFields } = decodeExtensible(structure, body);
+  const { value, unknownValues } = decodeExtensible(structure, body);
   return {
     key,
     signer: peerId(key),
@@ -32,7 +31,6 @@ export function decodeCard(kind, structure, card) {
     body,
     value,
     unknownValues,
-    isLegacyEncoding: !hasUnknownFields && unknownValues.length === 0,
   };
 }
 
@@ -67,8 +65,7 @@ export function decodeRecord(card) {
   const addresses = opened.value.addresses.filter((address) => !URL_ADDRESS.test(address));
   if (!addresses.every(parseAddress)) throw new EncodingError("OutOfBounds", "invalid address");
   if (!isAscending(tasks)) throw new EncodingError("NotCanonical", "task ids are not in ascending order");
-  const isLegacyEncoding = opened.isLegacyEncoding && addresses.length === opened.value.addresses.length;
-  return { ...opened, card, value: { ...opened.value, addresses }, isLegacyEncoding };
+  return { ...opened, card, value: { ...opened.value, addresses } };
 }
 
 /** Verify and decode a checkpoint of the signer's audit log (6.8). */

@@ -37,25 +37,22 @@ const createColumnReader = ({ name }) => (row) => ((row[name] ?? "") === "" ? nu
 const normalize = (value, { low, high }) =>
   low === undefined || high === undefined ? value : (value - (low / 2 + high / 2)) / (high / 2 - low / 2);
 
-const YEARS = { low: -64, high: 64 };
-
 /** Clip a value to its declared range, which bounds each row's contribution to secure aggregation (7.3.11). */
 function clipToRange(value, { low, high }) {
   return low === undefined ? value : Math.min(Math.max(value, low), high);
 }
 
 /** Encode a row as features z and target y, or return null if it must be excluded (7.3.5). `values` holds its column values. */
-function encodeRow({ columns, target, privacy, updates }, row, values) {
+function encodeRow({ columns, target, privacy }, row, values) {
   const usesSecagg = privacy === "sums";
   const indicators = [];
   const z = [];
   for (const [k, column] of columns.entries()) {
     const { is_gappy, low, high } = column;
-    const range = usesSecagg && !updates && column.part === "years" ? YEARS : column;
     const isPresent = values[k] !== null;
-    const value = isPresent && usesSecagg ? clipToRange(values[k], range) : (values[k] ?? 0);
+    const value = isPresent && usesSecagg ? clipToRange(values[k], column) : (values[k] ?? 0);
     if ((!isPresent && !is_gappy) || !(Math.abs(value) <= MAX_VALUE) || (isPresent && (value < low || value > high))) return null;
-    z.push(isPresent ? normalize(value, range) : 0);
+    z.push(isPresent ? normalize(value, column) : 0);
     if (is_gappy) indicators.push(isPresent ? 1 : 0);
   }
   const label = row[target.name] ?? "";

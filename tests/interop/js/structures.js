@@ -109,7 +109,7 @@ const task = (columns, needs, privacy, ranges, bounds, later) => structure({
 const ranges = { low: optional(float()), high: optional(float()) };
 const bounds = { max_rows: optional(uint(1, 2 ** 40)), colluders: optional(uint(1, 1024)) };
 /** The fields that follow `needs`. Those of unsupported features are declared too, because unknown fields may only come last (2.5.1). */
-export const LATER_TASK_FIELDS = {
+const LATER_TASK_FIELDS = {
   updates: optional(oneOf("batched")), expected: optional(list(1, 64, hexId)), is_extensible: optional(bool), amends: optional(id),
   epsilon: optional(float()), min_version: optional(text(1, 32)), clusters: optional(uint(2, 8)), prunes_clusters: optional(bool),
   cluster_names: optional(list(2, 8, text(1, 64))), extra_targets: optional(list(1, 15, structure({ ...target, ...ranges }))),
@@ -119,7 +119,7 @@ export const LATER_TASK_FIELDS = {
 const REQUIREMENTS = ["made-columns", "ledger", "absent-devices", "stored-statistics"];
 export const Task = task({ ...column, ...encodedFeature }, REQUIREMENTS, ["open", "sums"], ranges, bounds, LATER_TASK_FIELDS);
 /** The task schema of a peer that supports neither encoded features nor secure aggregation (2.5.6). */
-export const LegacyTask = task(column, [], ["open"], {}, {}, {});
+export const BaseTask = task(column, [], ["open"], {}, {}, {});
 
 export const TaskNotice = structure({
   task: hexId, sequence: epoch, is_excused: optional(bool), classes: optional(list(1, 256, text(1, 64))),

@@ -2,7 +2,7 @@
 
 import { decodeCard } from "./signed_cards.js";
 import { EncodingError } from "./encoding.js";
-import { LATER_TASK_FIELDS, LegacyTask, Task } from "./structures.js";
+import { BaseTask, Task } from "./structures.js";
 
 const CLASSES = "classes";
 const NUMBER = "a number";
@@ -45,7 +45,8 @@ const SUPPORTED_MODELS = new Set(["lda", "ridge", "gaussian-nb", "logistic"]);
 export function findObstacle({ value: { model, privacy, updates, is_evaluated }, unknownValues }) {
   if (unknownValues.length) return `this peer must be updated to take part: it does not know ${unknownValues.join(", ")}`;
   if (!SUPPORTED_MODELS.has(model)) return `this peer does not support the model ${model}`;
-  if (privacy === "sums" && (model === "logistic" || (updates && model === "gaussian-nb"))) return `this peer cannot sum ${model} securely`;
+  if (privacy === "sums" && !updates) return "the task has ended, because it has no update policy";
+  if (privacy === "sums" && (model === "logistic" || model === "gaussian-nb")) return `this peer cannot sum ${model} securely`;
   return is_evaluated ? "this peer does not support held-out evaluation" : null;
 }
 
@@ -124,13 +125,13 @@ export function isValidTask(task) {
 
 /**
  * Verify and decode a task card. Return null, instead of throwing, if it is invalid only in its encoded features or secure aggregation
- * fields, because an older sender could not have checked those (2.5.6).
+ * fields, because the sender need not know those (2.5.6).
  */
 export function decodeTask(card) {
   try {
     return readTask(Task, card);
   } catch {
-    readTask(LegacyTask, card);
+    readTask(BaseTask, card);
     return null;
   }
 }
@@ -143,6 +144,5 @@ function readTask(structure, card) {
   const allowed = Object.keys(MODELS[model][1] ?? {});
   if (!Object.keys(settings).every((name) => allowed.includes(name))) throw new EncodingError("OutOfBounds", "unsupported model setting");
   if (!isValidTask(opened.value)) throw new EncodingError("OutOfBounds", "invalid task");
-  const hasLaterFields = ["needs", ...Object.keys(LATER_TASK_FIELDS)].some((name) => name in opened.value);
-  return { ...opened, card, isLegacyEncoding: opened.isLegacyEncoding && !hasLaterFields && opened.value.privacy === "open" };
+  return { ...opened, card };
 }

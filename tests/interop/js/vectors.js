@@ -182,7 +182,7 @@ const checks = {
     checkEqual(connection.state, state, `state of ${side}, ${name}`);
   },
 
-  cards({ kind, card, id, signer, body, wrong, ignored, later }) {
+  cards({ kind, card, id, signer, body, wrong, ignored }) {
     const open = {
       record: decodeRecord,
       task: decodeTask,
@@ -194,7 +194,6 @@ const checks = {
     if (ignored) return checkEqual(opened, null, `a ${kind} is ignored: ${ignored}`);
     if (kind === "revocation") return checkEqual(opened, true, "a revocation is accepted");
     checkEqual(toJson([opened.id, opened.signer, opened.body]), JSON.stringify([id, signer, body]), kind);
-    checkEqual(opened.isLegacyEncoding, !later, `legacy encoding of a ${kind}: ${later}`);
   },
 
   revocations({ name, root: der, cards, digest }) {

@@ -63,6 +63,12 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def daemon(home: Path) -> Iterator[FakeDaemon]:
     fake = FakeDaemon(home)
     fake.respond("GET /invites", {"invites": []})
+    fake.respond("GET /tasks", {"tasks": []})
+    fake.respond("GET /studies", {"studies": []})
+    fake.respond("GET /pending", {"pending": []})
+    fake.respond("GET /approvals", {"approvals": []})
+    fake.respond("POST /approvals", {"approvals": []})
+    fake.respond("GET /standing-grants", {"grants": []})
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -101,6 +107,7 @@ def daemon(home: Path) -> Iterator[FakeDaemon]:
         "url": f"http://127.0.0.1:{server.server_address[1]}",
         "token": TOKEN,
         "pid": os.getpid(),
+        "version": __version__,
     }
     (home / "control.json").write_text(json.dumps(where))
     yield fake
@@ -155,6 +162,7 @@ class Samples:
             "live_peers": 2,
             "summing_peers": 2,
             "known_peers": 3,
+            "members": [],
             "may_invite": True,
             "tasks": [],
             "last_exchange": None,

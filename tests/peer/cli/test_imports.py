@@ -55,9 +55,9 @@ def list_imports(daemon, sample):
     ("words", "max_own_modules", "libraries"),
     [
         ("--help", 30, {"click"}),
-        ("status", 76, {"click"}),
+        ("status", 77, {"click"}),
         ("peers", 40, {"click", "msgspec"}),
-        ("task list", 120, {"click", "msgpack"}),
+        ("task list", 121, {"click", "msgpack"}),
         ("--version", 36, {"click", "cryptography", "msgpack"}),
     ],
 )

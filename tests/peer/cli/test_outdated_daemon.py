@@ -24,18 +24,6 @@ def test_status_asks_once_if_the_daemon_has_noticed_too(chinwag, daemon, sample)
     assert chinwag("status").out.count("chinwag stop") == 1
 
 
-@pytest.mark.parametrize(("version", "is_outdated"), VERSIONS)
-@pytest.mark.parametrize("remedy", [None, "make room"])
-def test_only_an_unexplained_failure_is_blamed_on_the_upgrade(
-    chinwag, daemon, sample, version, is_outdated, remedy
-):
-    daemon.respond("GET /status", sample.status(version=version))
-    daemon.respond("POST /reload", {"error": "It failed.", "next": remedy, "exit": 1}, 500)
-    ran = chinwag("reload", "--json")
-    assert ran.code == 1
-    assert ran.json["next"] == (remedy or (RESTART_COMMAND if is_outdated else None))
-
-
 def test_daemon_blames_an_upgrade_only_after_its_files_have_changed(monkeypatch):
     assert explain_internal_error("A bug.").error == "A bug."
     monkeypatch.setattr(device_warnings, "_INSTALLED_AT", 0)

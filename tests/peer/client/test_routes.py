@@ -9,7 +9,6 @@ import pytest
 from peer.client import routes
 from peer.client.responses import has_field, unwrap_response, view_response
 from peer.local_api.api_client import API
-from peer.text.errors import ControlError, Exit
 from peer.web.api import Api
 from peer.web.lazy_routes import LazyRoutes
 from peer.web.routing import ApiRoute
@@ -69,15 +68,6 @@ def test_references_are_quoted():
     answer = routes.LEAVE_TASK.call(control, "a/b {}", body={"erase": True})
     control.post.assert_called_once_with("/tasks/a%2Fb%20%7B%7D/leave", {"erase": True}, 15.0)
     assert answer.id == "ab"
-
-
-def test_only_an_unknown_route_counts_as_not_served():
-    control = MagicMock()
-    control.get.side_effect = ControlError("There is no such route.", None, Exit.USAGE)
-    assert routes.STUDIES.call_if_served(control) is None
-    control.get.side_effect = ControlError("The daemon is not running.", None, Exit.NOT_RUNNING)
-    with pytest.raises(ControlError):
-        routes.STUDIES.call_if_served(control)
 
 
 def test_view_keeps_unknown_fields_and_tells_absent_from_null():

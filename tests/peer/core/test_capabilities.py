@@ -5,10 +5,11 @@ import pytest
 
 from peer.core import events as ev
 from peer.core.notifications import FrameRefused
+from peer.core.tasks.lifecycle import TaskLifecycle
 from protocol import capabilities
 from protocol.capabilities import NAMED_CAPABILITIES, pack_capabilities, unpack_capabilities
 from protocol.frames import message_frame
-from protocol.messages import Hello, decode_message
+from protocol.messages import Close, CloseCode, Hello, decode_message
 from tests.hostile.peers import Peer, kit
 
 
@@ -51,11 +52,12 @@ def test_unknown_bits_and_malformed_flags_advertise_nothing():
 
 
 def test_link_knows_the_flagged_capabilities(later):
+    names = NAMED_CAPABILITIES + later
     peer = Peer()
     peer.connect(1, "ada")
-    peer.receive(1, message_frame(kit().hello(capabilities=pack_capabilities(later))))
+    peer.receive(1, message_frame(kit().hello(capabilities=pack_capabilities(names))))
     (link,) = peer.node._links
-    assert link.hello.capabilities == later
+    assert link.hello.capabilities == names
 
 
 def test_refused_greeting_is_reported_with_its_field():
@@ -74,3 +76,41 @@ def test_malformed_optional_message_is_reported_once():
     (reason,) = list_refusals(peer, 0x82, msgpack.packb({}))
     assert "0x82" in reason
     assert list_refusals(peer, 0x82, msgpack.packb({})) == []
+
+
+def greet(*names):
+    peer = Peer()
+    peer.connect(1, "ada")
+    peer.receive(1, message_frame(kit().hello(capabilities=pack_capabilities(names))))
+    return peer
+
+
+def describe_member(peer):
+    (member,) = peer.node.extensions.get(TaskLifecycle).versions.describe()
+    return member
+
+
+EVERYTHING = (*NAMED_CAPABILITIES, *capabilities.FLAGGED_CAPABILITIES)
+
+
+def test_member_with_every_capability_lacks_nothing():
+    peer = greet(*EVERYTHING)
+    (link,) = peer.node._links
+    assert link.hello.capabilities == EVERYTHING
+    assert describe_member(peer)["lacks"] == []
+
+
+@pytest.mark.parametrize("family", capabilities.FAMILIES, ids=lambda family: family.name)
+def test_part_of_a_family_counts_as_none_of_it(family):
+    for omitted in (*family.capabilities, *family.shared):
+        peer = greet(*(name for name in EVERYTHING if name != omitted))
+        (link,) = peer.node._links
+        assert not any(map(link.supports, family.capabilities))
+        assert link.supports("releases")
+        assert family.name in describe_member(peer)["lacks"]
+
+
+def test_member_without_later_cards_is_refused_and_named():
+    peer = greet("inviter")
+    assert [close.code for close in peer.get_sent(1, Close)] == [CloseCode.VERSION]
+    assert len(describe_member(peer)["lacks"]) == len(capabilities.FAMILIES)

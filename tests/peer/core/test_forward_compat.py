@@ -57,7 +57,7 @@ MADE_OF: Mapping[str, Any] = {
     "source": "ward",
     "texts": ["ICU"],
 }
-"""A derived column, which the earliest peers with the `later-cards` capability do not support."""
+"""A derived column."""
 
 TOO_LARGE: Mapping[str, Any] = {
     "model": "qda",
@@ -67,7 +67,7 @@ TOO_LARGE: Mapping[str, Any] = {
 
 
 class MixedVersionPeer(Peer):
-    """A test peer whose neighbours run either the current version or the first release."""
+    """A test peer whose neighbours announce the given capabilities."""
 
     def meets(self, link: int, name: str, *capabilities: str, **hello: Any) -> None:
         self.connect(link, name)
@@ -89,11 +89,11 @@ class MixedVersionPeer(Peer):
 
 @pytest.fixture
 def peer() -> MixedVersionPeer:
-    """Create a peer with two current neighbours and one from the first release."""
+    """Create a peer with three neighbours."""
     found = MixedVersionPeer()
     found.meets(1, "ada", LATER_CARDS)
     found.meets(2, "bob", LATER_CARDS)
-    found.meets(3, "old")
+    found.meets(3, "old", LATER_CARDS)
     return found
 
 
@@ -175,26 +175,13 @@ def wrap_card(card: bytes, what: str) -> Message:
 
 
 @pytest.mark.parametrize("what", CARDS)
-def test_newer_card_is_forwarded_verbatim_only_to_capable_peers(
-    peer: MixedVersionPeer, what: str
-) -> None:
+def test_newer_card_is_forwarded_verbatim(peer: MixedVersionPeer, what: str) -> None:
     card = CARDS[what]()
     peer.brings(1, wrap_card(card, what))
     assert peer.open == {1, 2, 3}
     assert card in peer.list_sent_cards(2)
-    assert card not in peer.list_sent_cards(3)
     peer.meets(4, "carol", LATER_CARDS)
-    peer.meets(5, "older")
     assert card in peer.list_sent_cards(4)
-    assert card not in peer.list_sent_cards(5)
-
-
-@pytest.mark.parametrize("what", ["a task", "a record"])
-def test_legacy_card_is_forwarded_to_all_peers(peer: MixedVersionPeer, what: str) -> None:
-    card = task() if what == "a task" else record("ada")
-    peer.brings(1, wrap_card(card, what))
-    assert card in peer.list_sent_cards(2)
-    assert card in peer.list_sent_cards(3)
 
 
 @pytest.mark.parametrize(

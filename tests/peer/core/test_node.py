@@ -21,6 +21,7 @@ from peer.core.node import HOUSEKEEPING_S
 from peer.demo.digits import build_logistic_regression
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
+from protocol.backward_compat import LATER_CARDS
 from protocol.cards.tasks import Column, Target
 from protocol.connection import Closed, Connection, HelloReceived, MessageReceived
 from protocol.exchange import Subject
@@ -494,7 +495,11 @@ def test_expired_member_can_only_request_renewal() -> None:
     backdate_certificates(100, group)
     assert founder.node is not None
     hello = Hello(
-        versions=(1,), agent="late", capabilities=(), revocations=bytes(32), tasks=bytes(32)
+        versions=(1,),
+        agent="late",
+        capabilities=(LATER_CARDS,),
+        revocations=bytes(32),
+        tasks=bytes(32),
     )
     there, link, now = Connection(False, hello), LinkId(10**6), founder.now()
     there.start(now)

@@ -34,7 +34,7 @@ def test_expiry_is_announced_30_days_ahead(days_left, kinds):
 
 
 def test_connected_inviter_ends_the_expiry_warning():
-    assert list_kinds(25, members=[{"may_invite": True}]) == []
+    assert list_kinds(25, members=[{"may_invite": True, "lacks": []}]) == []
 
 
 def test_closed_invites_are_reported_for_a_week():

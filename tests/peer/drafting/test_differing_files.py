@@ -22,7 +22,7 @@ from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_s
 from peer.text.user_messages import get_cause
 from peer.worker.dataset_split import load_split
 from peer.worker.jobs import fit_local_model
-from protocol.cards.task_requirements import ABILITIES, SINGLE_CLASS
+from protocol.cards.task_requirements import ABILITIES
 from protocol.cards.task_revisions import list_categories
 from protocol.model_registry import KINDS
 from protocol.wire import OutOfBounds
@@ -150,14 +150,12 @@ def test_open_task_starts_with_one_class(save, model):
     assert find_proposal(task, save(make_frame()), {}).classes == ["worn"]
 
 
-def test_one_class_needs_proposals_and_current_members(save):
+def test_one_class_needs_proposals(save):
     source = save(make_frame(states=["normal"]))
     with pytest.raises(OutOfBounds):
         replace(draft(source), needs=None)
     with pytest.raises(DraftError):
         draft(source, propose=False)
-    with pytest.raises(DraftError, match="unit 1"):
-        draft(source, capabilities=tuple(set(ABILITIES) - {SINGLE_CLASS}))
 
 
 def test_rare_labels_do_not_hold_back_a_frequent_class(save):

@@ -8,7 +8,7 @@ from peer.drafting.task_request import NewColumn, NewTask
 
 def plan(model, *, older=(), **options):
     members = [
-        Member(f"{k:064x}", f"device {k}", capabilities=("per-site", "absent-devices"))
+        Member(f"{k:064x}", f"device {k}", capabilities=("ledger", "absent-devices"))
         for k in range(1, 50)
     ]
     network = NetworkView("0" * 64, "author", (*members, *older))
@@ -26,4 +26,4 @@ def test_older_member_is_left_out_instead_of_removing_the_masks():
     planned = plan("logistic", older=[Member("f" * 64, "old", version="0.3.0")])
     assert planned.request.privacy == "sums"
     assert planned.request.wait_for_absent is not None
-    assert planned.warnings[0].endswith("old.")
+    assert planned.warnings[0].startswith("The software on old lacks")

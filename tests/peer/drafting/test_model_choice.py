@@ -21,7 +21,7 @@ from protocol.cards.task_requirements import ABILITIES, AUTO_TUNE
 from protocol.cards.task_revisions import is_covered_by_consent
 from protocol.wire import OutOfBounds
 
-RELEASED = tuple(name for name in ABILITIES if name != AUTO_TUNE)
+WITHOUT_TUNING = tuple(name for name in ABILITIES if name != AUTO_TUNE)
 
 
 def make_schema(model="ridge"):
@@ -97,13 +97,11 @@ def test_network_is_tuned_unless_an_option_rules_it_out(options, is_tuned):
     assert task.is_auto_tuned == is_tuned == (task.settings is not None)
 
 
-def test_released_member_keeps_the_fixed_settings_and_the_author_is_told():
+def test_member_without_tuning_stays_out_and_the_author_is_told():
     options = TaskOptions(settings={"auto_tune": True})
-    built = build_task(make_schema("mlp-regressor"), options, make_network(RELEASED), 1)
-    assert built.task.settings is None
-    assert set(built.task.needs) <= set(RELEASED)
-    [warning] = built.warnings
-    assert "too old on unit 1 and unit 2" in warning
+    built = build_task(make_schema("mlp-regressor"), options, make_network(WITHOUT_TUNING), 1)
+    assert built.task.is_auto_tuned
+    assert any("The software on unit 1 and unit 2 lacks" in each for each in built.warnings)
 
 
 def test_author_is_told_that_sample_weights_count_as_rows():

@@ -11,14 +11,14 @@ from peer.drafting.task_request import NewColumn, NewTask
 
 REQUEST = NewTask("risk", (NewColumn("age"),), "lda")
 
+SECURE = ("ledger", "absent-devices", "stored-statistics")
+
 MEMBERS = {
-    "online": {"capabilities": ("per-site", "absent-devices")},
-    "offline": {"capabilities": ("per-site", "absent-devices"), "is_online": False},
+    "online": {"capabilities": (*SECURE, "per-site")},
+    "offline": {"capabilities": (*SECURE, "per-site"), "is_online": False},
     "never met": {"is_online": False},
-    "0.3": {"version": "0.3.0"},
-    "0.3 offline": {"version": "0.3.0", "is_online": False},
-    "0.2": {"is_current": False},
-    "0.1": {"is_current": False, "is_capable": False},
+    "only batched": {"capabilities": SECURE},
+    "not secure": {"version": "0.3.0", "lacks": ("secure aggregation",)},
 }
 
 
@@ -77,24 +77,14 @@ def test_choice_that_rules_out_masks_is_refused_where_they_are_possible(choice):
     assert plan("online", "offline", default_privacy="open", **choice).request.privacy == "open"
 
 
-def test_default_privacy_open_gives_a_card_for_the_first_release():
+def test_default_privacy_open_gives_an_open_card():
     assert plan("online", "online", default_privacy="open").request == replace(
-        REQUEST, privacy="open"
+        REQUEST, privacy="open", stores_statistics=True
     )
     assert (
         plan("online", "online", default_privacy="open", updates="immediate").request.privacy
         == "sums"
     )
-
-
-def test_older_members_get_an_older_card_unless_a_policy_is_chosen():
-    older = plan("online", "0.2", "online", "0.1")
-    assert (older.request.updates, older.request.thresholds.min_peers) == (None, 4)
-    assert "so that C can take part" in older.warnings[0]
-    assert older.warnings[1].endswith("updated there: E.")
-    newer = plan("online", "0.2", "online", "0.1", updates="batched")
-    assert newer.request.expected == tuple("ABD")
-    assert newer.warnings[0].endswith("updated there: C and E.")
 
 
 def test_default_update_policy_applies_unless_an_option_needs_another():
@@ -113,39 +103,34 @@ def test_default_update_policy_applies_unless_an_option_needs_another():
 @pytest.mark.parametrize("option", ["updates", "default_updates"])
 @pytest.mark.parametrize(
     ("member", "policy"),
-    [("0.3", "per-site"), ("0.2", "per-site"), ("0.2", "immediate"), ("0.2", "batched")],
+    [
+        ("only batched", "per-site"),
+        ("not secure", "per-site"),
+        ("not secure", "immediate"),
+        ("not secure", "batched"),
+    ],
 )
 def test_chosen_policy_leaves_out_a_member_that_lacks_it(option, member, policy):
     planned = plan("online", "online", member, **{option: policy})
     assert (planned.request.updates, planned.request.expected) == (policy, tuple("ABC"))
     assert (
         planned.warnings[-1]
-        == "Too old to take part in this task until Chinwag is updated there: D."
+        == "The software on D lacks a feature of this task. To take part, update Chinwag there."
     )
 
 
-def test_absent_devices_are_kept_by_default_if_every_member_can():
-    assert plan("online", "offline").request.wait_for_absent == 3 * 86_400
-    mixed = plan("online", "0.3")
-    assert (mixed.request.wait_for_absent, mixed.request.expected) == (None, tuple("ABC"))
-    assert mixed.warnings[0].endswith("too old on C.")
-    explicit = plan("online", "online", "0.3", request=replace(REQUEST, wait_for_absent=0))
-    assert (explicit.request.wait_for_absent, explicit.request.expected) == (0, tuple("ABC"))
-
-
-@pytest.mark.parametrize(
-    ("members", "is_kept"),
-    [((), True), (("never met",), True), (("never met", "0.3 offline"), False)],
-)
-def test_only_a_member_known_to_be_older_switches_off_the_defaults_for_absent_devices(
-    members, is_kept
-):
-    assert (plan(*members, privacy="sums").request.wait_for_absent is not None) == is_kept
-    assert bool(plan(*members, privacy="open").request.stores_statistics) == is_kept
+@pytest.mark.parametrize(("member", "is_named"), [("never met", False), ("not secure", True)])
+def test_card_has_the_current_format_whoever_is_a_member(member, is_named):
+    secure = plan("online", "online", member)
+    assert (secure.request.updates, secure.request.wait_for_absent) == ("batched", 3 * 86_400)
+    opened = plan("online", member, privacy="open")
+    assert opened.request.stores_statistics
+    for planned in (secure, opened):
+        assert any("lacks a feature" in warning for warning in planned.warnings) == is_named
 
 
 def test_minimum_version_names_outdated_devices_and_stays_private():
-    planned = plan("0.3", "online", request=replace(REQUEST, min_version="0.3.10"))
+    planned = plan("not secure", "online", request=replace(REQUEST, min_version="0.3.10"))
     assert (planned.request.privacy, planned.request.expected) == ("sums", tuple("AC"))
     assert planned.warnings[0] == "These devices need Chinwag 0.3.10 or newer to take part: B."
 

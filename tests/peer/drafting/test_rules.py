@@ -13,7 +13,6 @@ from peer.drafting.network_view import Member, NetworkView
 from peer.drafting.options import DraftError, TaskOptions, normalize_settings, parse_clusters
 from peer.drafting.rules import FLAGS, apply_rules
 from peer.drafting.task_request import NewColumn, NewTarget, NewTask
-from peer.learning.embeddings import Embedding
 from protocol.cards.task_requirements import ABILITIES, ADAPTIVE_CLIPPING, TAIL_BINS
 from protocol.model_registry import TABLE_KINDS
 
@@ -113,14 +112,11 @@ def test_network_that_is_too_small_for_clusters_gets_an_ordinary_task():
     assert build(devices=3, clusters=parse_clusters("auto"), min_peers=6).task.clusters
 
 
-@pytest.mark.parametrize("has_vectors", [False, True])
-def test_older_member_gets_fixed_clipping_or_sits_out_of_a_task_on_vectors(has_vectors):
-    assert ADAPTIVE_CLIPPING in build(epsilon=3.0).task.needs
-    names = Embedding("text", "some/encoder", "0" * 16).name_columns(2) if has_vectors else "ab"
-    schema = NewTask("cost", tuple(map(NewColumn, names)), "ridge", NewTarget("y"))
-    released = tuple(name for name in ABILITIES if name != ADAPTIVE_CLIPPING)
-    network = NetworkView("00" * 32, "north", (Member("01" * 32, "south", capabilities=released),))
+def test_member_without_adaptive_clipping_sits_out():
+    schema = NewTask("cost", tuple(map(NewColumn, "ab")), "ridge", NewTarget("y"))
+    others = tuple(name for name in ABILITIES if name != ADAPTIVE_CLIPPING)
+    network = NetworkView("00" * 32, "north", (Member("01" * 32, "south", capabilities=others),))
     draft = build_task(schema, TaskOptions(epsilon=3.0), network, now=1)
-    assert (ADAPTIVE_CLIPPING in draft.task.needs) == has_vectors
-    assert (bytes([1] * 32) in draft.task.expected) != has_vectors
+    assert ADAPTIVE_CLIPPING in draft.task.needs
+    assert bytes([1] * 32) not in draft.task.expected
     assert any("south" in warning for warning in draft.warnings)

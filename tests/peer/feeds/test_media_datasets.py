@@ -2,38 +2,21 @@
 
 import pytest
 
-from peer.drafting.network_view import Member
-from peer.feeds.media_datasets import choose_embedding
+from peer.feeds.media_datasets import create_embedding
 from peer.media import encoder_files
 from peer.tabular.io.label_text import fold_separators
 from peer.tabular.loader import read_rows
 from peer.tabular.mapping.category_proposals import find_proposal
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
-from protocol.media_preprocessing import MEDIA_2
 from tests.peer.feeds.media import EMBEDDING, NumberEncoder, Result, create_table, write_files
 
-CURRENT = Member("1", "new", capabilities=(MEDIA_2,))
-NEVER_MET = Member("2", "asleep", is_online=False)
-OLDER = Member("3", "shed", is_online=False, capabilities=("sums",))
 
-
-@pytest.mark.parametrize(
-    ("medium", "members", "version", "is_warned"),
-    [
-        ("image", [CURRENT, NEVER_MET], 2, False),
-        ("image", [CURRENT, OLDER], 1, True),
-        ("sound", [OLDER], 1, True),
-        ("text", [OLDER], 1, False),
-    ],
-)
-def test_new_task_uses_the_preprocessing_that_all_members_have(
-    tmp_path, medium, members, version, is_warned
-):
+@pytest.mark.parametrize(("medium", "version"), [("image", 2), ("sound", 2), ("text", 1)])
+def test_new_task_uses_the_latest_preprocessing(tmp_path, medium, version):
     write_files(tmp_path, {name: name for name in encoder_files.list_required_files(medium)})
-    choice = choose_embedding(tmp_path, "./encoder", medium, None, members)
-    assert encoder_files.check_digest(tmp_path, choice.embedding) == version
-    assert ("shed" in (choice.warning or "")) == is_warned
+    embedding = create_embedding(tmp_path, "./encoder", medium, None)
+    assert encoder_files.check_digest(tmp_path, embedding) == version
 
 
 def test_separators_between_words_do_not_distinguish_classes():

@@ -3,17 +3,26 @@
 import sqlite3
 from contextlib import closing
 
-from peer.core.overlay.peer_versions import OLDER_MEMBERS
-from peer.home.database import initialize_database
-from peer.home.key_value_store import load_values
+from peer.home import migrations
+from peer.home.database import has_tables, initialize_database
 
 
-def test_only_members_known_before_the_upgrade_count_as_older(tmp_path):
-    before, after = b"\xab" * 32, b"\xcd" * 32
+def test_missing_tables_are_added_and_stored_values_stay(tmp_path):
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as database:
         initialize_database(database, tmp_path)
-        database.execute("DROP TABLE migrations")
-        for peer in (before, after):
-            database.execute("INSERT INTO records VALUES (?, x'00')", (peer,))
-            initialize_database(database, tmp_path)
-        assert load_values(database) == {OLDER_MEMBERS: {before.hex(): b"sums"}}
+        for table in ("migrations", "shown", "grants"):
+            database.execute(f"DROP TABLE {table}")
+        database.execute("INSERT INTO own VALUES ('value/older-members/ab', x'00')")
+        before = database.execute("SELECT * FROM own").fetchall()
+        initialize_database(database, tmp_path)
+        assert has_tables(database, "shown", "grants")
+        assert database.execute("SELECT * FROM own").fetchall() == before
+
+
+def test_each_step_runs_once(tmp_path, monkeypatch):
+    calls = []
+    monkeypatch.setitem(migrations.DATABASE_STEPS, "later", calls.append)
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as database:
+        initialize_database(database, tmp_path)
+        initialize_database(database, tmp_path)
+    assert calls == [database]

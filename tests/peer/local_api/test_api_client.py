@@ -8,13 +8,16 @@ from typing import Any
 
 import pytest
 
+from peer import __version__
 from peer.local_api.api_client import Control, read_events
 from peer.text.errors import ControlError, Exit
 
 
 def write(home: Path, **changed: Any) -> None:
     (home / "control.json").write_text(
-        json.dumps({"url": "http://127.0.0.1:1", "token": "t", "pid": 1} | changed)
+        json.dumps(
+            {"url": "http://127.0.0.1:1", "token": "t", "pid": 1, "version": __version__} | changed
+        )
     )
 
 

@@ -72,8 +72,6 @@ class Situation:
         match kind:
             case "accept" | "review":
                 device.feed(ev.AcceptTask(scope))
-            case "accept-at-once":
-                device.feed(ev.AcceptTask(scope, at_once=True))
             case "accept-in-cluster":
                 device.join_cluster(scope, last_argument)
             case "approve":
@@ -171,7 +169,6 @@ def lack_quorum(cluster):
 
 
 @produces("approval", "approve", updates="batched", viewer=0)
-@produces("few-fresh-devices", "accept-at-once", updates=None, viewer=3)
 def join_late(updates, viewer):
     world, task, *devices = start(4, 3, updates)
     devices[3].feed(ev.AcceptTask(task))

@@ -58,4 +58,5 @@ def test_every_cause_names_its_ending_unless_it_is_final():
         "declined",
         "finished",
         "trained-once",
+        "no-policy",
     }

@@ -193,7 +193,7 @@ def send_raw(
 def test_control_file_is_private_valid_and_removed_on_stop(tmp_path: Path) -> None:
     def act(stub: Stub, control: Control) -> None:
         path = tmp_path / "control.json"
-        assert json.loads(path.read_text()).keys() == {"url", "token", "pid"}
+        assert json.loads(path.read_text()).keys() == {"url", "token", "pid", "version"}
         assert (tmp_path / "token").read_text() == control.token
         if sys.platform != "win32":
             assert {stat.S_IMODE(file.stat().st_mode) for file in (path, tmp_path / "token")} == {

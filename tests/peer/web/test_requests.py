@@ -72,7 +72,7 @@ def test_secagg_card_includes_ranges_and_thresholds() -> None:
     summary |= {"former_ids": [], "is_closed": False}
     found = msgspec.convert(summary, TaskResponse)
     assert found.target_range == (0.0, 5.0)
-    assert found.thresholds == Thresholds(min_rows=20, min_peers=4, max_rows=2**17, colluders=2)
+    assert found.thresholds == Thresholds(min_rows=20, min_peers=4, max_rows=2**40, colluders=2)
     assert json.loads(msgspec.json.encode(found)) == summary
     assert draft_from_card(view_response(summary)).target == card.target, (
         "so that its rows can be read as the task wants them"

@@ -48,16 +48,17 @@ def test_each_note_counts_all_blocks(model, make_file):
     np.testing.assert_allclose(scored.probabilities, model.predict_proba(whole.X))
 
 
-def test_failure_in_a_late_block_leaves_the_earlier_output(model, make_file, tmp_path):
+def test_failure_in_a_late_block_leaves_the_earlier_output(model, make_file, tmp_path, monkeypatch):
     source = make_file(format_table([*LINES * 30, "1,2,no,fine"]), "long.csv")
     target = tmp_path / "out.csv"
     target.write_text("earlier")
     table = predict_table(model, source, {}, str(target), None)
+    monkeypatch.setattr(tokenizer, "MAX_LINE_CHARACTERS", 100)
     with open(source, "r+b") as file:
-        file.seek(-3, 2)
-        file.write(b"\xff")
+        file.seek(-10_000, 2)
+        file.write(b"1" * 10_000)
     with (
-        pytest.raises(DataError, match="cannot be decoded"),
+        pytest.raises(DataError, match="has more than"),
         open_replacement(target) as file,
     ):
         write_table(file, target.name, table.header, table.rows, table.style)

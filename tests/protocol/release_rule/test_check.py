@@ -213,7 +213,7 @@ REFUSED = {
     ],
     "too small a quorum": [NEW.with_version(fresh=ALL_FRESH.fresh).under(quorum=4)],
     "name of another scope": [FOREIGN, NEW.with_version(scope=THIRD_SCOPE)],
-    "release 0.2.0": [
+    "from before the ledger": [
         repeat(LEGACY).under(quorum=4),
         repeat(LEGACY).without(D).knowing(graph=build_graph(waived=[D])),
     ],

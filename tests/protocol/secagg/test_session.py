@@ -37,7 +37,7 @@ def test_session_waits_for_disconnected_member():
     context = FakeContext()
     sums = SecureAggregation(ME, context, Random(1).randbytes)
     standing = ParticipantState(
-        members=(ME, ANN, BEN), least=3, colluders=1, highest=9, known=0, last=None, is_owed=True
+        members=(ME, ANN, BEN), least=3, highest=9, known=0, permit=bytes(32)
     )
     sums.update_participant(TASK, standing, 0.0)
     entry = sums.tick(1.0)[0].message

@@ -22,8 +22,6 @@ from peer.core.gossip.training_run_sync import TrainingRunSync
 from peer.core.overlay.connection_table import Links
 from peer.core.overlay.partial_view import View
 from peer.core.persisted_records import Apply
-from peer.core.secagg.contribution_history import ContributionHistory
-from peer.core.secagg.groups.group_totals import GroupTotals
 from peer.core.secagg.statistics import SecureStatistics
 from peer.core.tasks.epoch_schedule import EpochSchedule
 from protocol.exchange import Exchanges
@@ -178,10 +176,6 @@ def forget_who_was_met(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(View, "load", lambda self, cards, met, now: original(self, cards, (), now))
 
 
-def count_repeated_rows_as_new(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ContributionHistory, "is_again", property(lambda self: True))
-
-
 def keep_an_older_aggregate(patch: pytest.MonkeyPatch) -> None:
     original = SecureStatistics.on_fetched
 
@@ -191,10 +185,6 @@ def keep_an_older_aggregate(patch: pytest.MonkeyPatch) -> None:
         return original(self, *arguments, **options)
 
     patch.setattr(SecureStatistics, "on_fetched", patched)
-
-
-def remember_erased_group_totals(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(GroupTotals, "clear", lambda self: None)
 
 
 BUGS = (
@@ -291,22 +281,22 @@ BUGS = (
         secagg_bugs.reuse_masks_for_changed_data,
     ),
     Bug(
-        "two devices with new rows are taken for enough",
+        "a device with old rows completes the quorum of two with new ones",
         "hidden",
         scripts.two_devices_change_rows,
-        secagg_bugs.accept_two_fresh_inputs,
+        secagg_bugs.count_repeated_rows_as_new,
     ),
     Bug(
-        "rows count as new until a total is there",
+        "the rows of an aborted sum count as new again",
         "hidden",
         scripts.cohort_changes_after_aborted_sums,
-        secagg_bugs.count_rows_as_new_until_the_total_is_there,
+        secagg_bugs.count_repeated_rows_as_new,
     ),
     Bug(
         "aggregated rows count as new again",
         "hidden",
         scripts.one_device_changes_rows_after_an_update,
-        count_repeated_rows_as_new,
+        secagg_bugs.count_repeated_rows_as_new,
     ),
     Bug(
         "a device that was offline keeps an older aggregate",
@@ -325,11 +315,5 @@ BUGS = (
         "summed",
         scripts.network_outgrows_one_cohort,
         secagg_bugs.count_a_group_and_its_halves,
-    ),
-    Bug(
-        "a device that erased its task fetches no group totals",
-        "pooled",
-        scripts.device_erases_a_grouped_task_and_rejoins,
-        remember_erased_group_totals,
     ),
 )

@@ -154,9 +154,3 @@ def network_outgrows_one_cohort():
     )
     latecomers = [replace(plan, joins_at=15.0) for plan in world.peers[4:]]
     return replace(world, peers=(*world.peers[:4], *latecomers))
-
-
-def device_erases_a_grouped_task_and_rejoins():
-    return make_secure_world(
-        [Fault(20.0, "leave", (2,), 30.0, 1.0)], peers=11, most_together=GROUPED_COHORT_SIZE
-    )

@@ -4,18 +4,18 @@ aggregate.
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections import Counter
 from typing import Any
 
 import numpy as np
 import pytest
 
-from peer.core.secagg.contribution_history import ContributionHistory
 from peer.core.secagg.groups import group_totals
-from peer.core.secagg.sessions import SecAggCoordinator
-from peer.core.secagg.statistics import SecureStatistics
+from peer.worker.release_rule.row_comparison import RowComparison
+from protocol.messages import Collect
 from protocol.secagg import cohort_formation, input_collection, input_requests, masking
 from protocol.secagg.masking import CHECK_WORDS, WORD_DTYPE
+from protocol.secagg.session import SecureAggregation
 
 
 def omit_peer_ids_from_masks(patch: pytest.MonkeyPatch) -> None:
@@ -39,57 +39,47 @@ def omit_step_from_masks(patch: pytest.MonkeyPatch) -> None:
 
 
 def reuse_masks_for_changed_data(patch: pytest.MonkeyPatch) -> None:
-    """Reuse a session's masks for data that changes while it is running."""
-    opened, advance = SecureStatistics.on_data_loaded, SecAggCoordinator.advance
-    late: dict[int, Any] = {}
+    """Mask a changed input for the same round whenever a member asks for the input."""
+    start_round = input_collection.MaskedInputCollector.start_round
+    receive = SecureAggregation.receive
+    inputs: dict[int, Any] = {}
 
-    def patched(self: SecureStatistics, own: Any, rows: int, now: float) -> list[Any]:
-        if self.is_aggregating:
-            late[id(self)] = {name: a for name, a in own.items() if name != "marks"}
-        return opened(self, own, rows, now)
+    def note_input(
+        self: Any, part: str, step: int, point: bytes, values: Any, *rest: Any, **options: Any
+    ) -> None:
+        inputs[id(self)] = values
+        start_round(self, part, step, point, values, *rest, **options)
 
-    def start_again(self: SecAggCoordinator, participation: Any, now: Any) -> list[Any]:
-        own, run = late.pop(id(participation.statistics), None), self.get_run(participation.task_id)
-        if own is None or run is None or run.is_computing or run.has_total:
-            return advance(self, participation, now)
-        run._steps.clear()
-        return [run.start(own)]
+    def mask_again(
+        self: SecureAggregation, link: int, peer: Any, message: Any, now: float
+    ) -> list[Any]:
+        for state in self._tasks.values():
+            run = state.collector
+            if isinstance(message, Collect) and run is not None and id(run) in inputs:
+                run.start_round(run.part, run.step, run.point, inputs[id(run)] + 1, now)
+        return receive(self, link, peer, message, now)
 
-    patch.setattr(SecureStatistics, "on_data_loaded", patched)
-    patch.setattr(SecAggCoordinator, "advance", start_again)
+    patch.setattr(input_collection.MaskedInputCollector, "start_round", note_input)
+    patch.setattr(SecureAggregation, "receive", mask_again)
 
 
 def count_a_group_and_its_halves(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(group_totals, "select_disjoint_groups", sorted)
 
 
-def accept_two_fresh_inputs(patch: pytest.MonkeyPatch) -> None:
-    original = cohort_formation.find_release_basis
+def count_repeated_rows_as_new(patch: pytest.MonkeyPatch) -> None:
+    """Report a device's rows as fresh in the first comparisons after they were released."""
+    original = RowComparison.compare
+    repeats: Counter[str] = Counter()
 
-    def patched(members: Any, entries: Any, leavers: Any, standing: Any) -> Any:
-        return original(
-            members, entries, leavers, replace(standing, colluders=standing.colluders - 1)
-        )
+    def patched(self: RowComparison, *, is_per_site: bool) -> Any:
+        report = original(self, is_per_site=is_per_site)
+        if not report.is_fresh:
+            repeats[self._view.id] += 1
+            report.is_fresh = repeats[self._view.id] <= 2
+        return report
 
-    patch.setattr(cohort_formation, "find_release_basis", patched)
-
-
-def count_rows_as_new_until_the_total_is_there(patch: pytest.MonkeyPatch) -> None:
-    show, added = ContributionHistory.record_contribution, SecureStatistics.store_aggregate
-
-    def patched(self: ContributionHistory, roster: Any, why: Any) -> tuple[Any, ...]:
-        records = show(self, roster, why)
-        self.late = self._entries.pop()
-        self.invalidate_cache()
-        return records
-
-    def remember(self: SecureStatistics, roster: Any, mean: Any, facts: Any) -> list[Any]:
-        self.contributions._entries.append(self.contributions.late)
-        self.contributions.invalidate_cache()
-        return added(self, roster, mean, facts)
-
-    patch.setattr(ContributionHistory, "record_contribution", patched)
-    patch.setattr(SecureStatistics, "store_aggregate", remember)
+    patch.setattr(RowComparison, "compare", patched)
 
 
 def offset_masks(patch: pytest.MonkeyPatch) -> None:
@@ -97,11 +87,15 @@ def offset_masks(patch: pytest.MonkeyPatch) -> None:
     reveal it.
     """
     original = masking.mask_input
-    patch.setattr(
-        masking,
-        "mask_input",
-        lambda *arguments: (np.frombuffer(original(*arguments), WORD_DTYPE) + 2**36).tobytes(),
-    )
+
+    def patched(*arguments: Any) -> bytes:
+        words = np.frombuffer(original(*arguments), WORD_DTYPE).copy()
+        # Only the last statistic changes, because an impossible row count would end the session.
+        if arguments[0][-1] != 0:
+            words[-CHECK_WORDS - 3 :] += np.uint64(2**36)
+        return words.tobytes()
+
+    patch.setattr(masking, "mask_input", patched)
 
 
 def skip_check_words(patch: pytest.MonkeyPatch) -> None:

@@ -5,7 +5,6 @@ import math
 import pytest
 
 from peer.worker.release_rule.row_comparison import RowComparison
-from protocol.release_rule import legacy_policy
 from protocol.release_rule.waivers import WaiverGraph
 from protocol.secagg import cohort_formation
 from tests.soak.lifecycle_soak import ClusteredMonth, InvariantViolation, Month
@@ -19,15 +18,8 @@ def skip_waiver_check(patch):
     patch.setattr(WaiverGraph, "_permits", lambda *_: True)
 
 
-def skip_waiver_check_on_older_cards(patch):
-    """Restore the leak of version 0.2.0."""
-    patch.setattr(legacy_policy, "_protects_others", lambda *_: True)
-
-
 def drop_early_entries(patch):
-    """Restore the deadlock of version 0.2.0, which lost the key advertisements that arrived while
-    rows were loading.
-    """
+    """Lose the key advertisements that arrive while rows are loading."""
     patch.setattr(cohort_formation, "MAX_BUFFERED_ENTRIES", 0)
     patch.setattr(cohort_formation, "RESEND_S", math.inf)
     patch.setattr(cohort_formation.CohortFormation, "_answer_outdated", lambda *_: [])
@@ -39,7 +31,6 @@ def count_any_change_as_fresh(patch):
 
 PLANTED = [
     (skip_waiver_check, 7, "safety"),
-    (skip_waiver_check_on_older_cards, 75, "safety"),
     (drop_early_entries, 5, "liveness"),
     (count_any_change_as_fresh, 4, "safety"),
 ]

@@ -160,14 +160,6 @@ class StatisticsPart(AveragedPart):
 
     # Participation
 
-    def set_waiver(self, *, at_once: bool) -> list[Any]:
-        """Set whether local data may be aggregated immediately despite the risk of a differencing
-        attack.
-
-        Return the records to persist. Only secure aggregation uses this setting.
-        """
-        return []
-
     def on_data_loaded(self, own: Arrays, rows: int, now: float) -> list[Any]:
         counted = select_counted(label_counted(self._task, own))
         records: list[Any] = []

@@ -127,7 +127,7 @@ class TrainingPace:
         if self.needs_check:
             self.n_due = max(self.n_due, CHECK_EXCHANGES)
         self.needs_check = False
-        # A single exchange does not end a rest. Releases up to 0.11 propose one every minute.
+        # A single exchange does not end a rest. A partner may propose one every minute.
         if self.n_due or self.disagreement.needs_full_rate or now < self._exchanged_at + QUIET_S:
             self.is_resting = False
         self.n_due = max(self.n_due - 1, 0)

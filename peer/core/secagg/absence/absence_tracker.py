@@ -13,7 +13,6 @@ from protocol.release_rule.absence_planner import rank_devices
 from protocol.release_rule.plans import ACTIVE, Cause, Decision
 from protocol.release_rule.statements import Status
 from protocol.secagg.attendance import (
-    ABSENT_DEVICES,
     AWAY_DEVICES,
     DEFAULT_WAIT_FOR_ABSENT_S,
     MAX_UPDATES_WITHOUT_RESTORED,
@@ -80,15 +79,9 @@ class AbsenceTracker:
 
     @property
     def wait_s(self) -> int:
-        """The seconds for which an update waits for absent devices.
-
-        A card of release 0.3.0 lacks the setting. It gets the default, unless a participant of that
-        release, which cannot wait, is online.
-        """
+        """The seconds for which an update waits for absent devices."""
         if self._task.wait_for_absent is not None:
             return self._task.wait_for_absent
-        if not self._is_supported(ABSENT_DEVICES):
-            return 0
         return DEFAULT_WAIT_FOR_ABSENT_S
 
     def _is_supported(self, capability: str) -> bool:
@@ -188,8 +181,7 @@ class AbsenceTracker:
     def _build_attendance(self, wait: Wait | None) -> Attendance | None:
         """Return this device's part of its offer."""
         if self._task.wait_for_absent is None:
-            # Release 0.3.0 cannot read an offer with this part, so its cards use it only during a
-            # wait.
+            # Such a task carries no total, so it needs this part only during a wait.
             return None if wait is None else Attendance((), (), (), wait)
         if self.can_subtract:
             return replace(self._part.attendance.current, can_subtract=True)

@@ -13,7 +13,6 @@ from ...case import case
 from .averaging import AveragingModel
 from .carried_totals import CarriedTotalModel
 from .changing_files import GeneratedTaskModel
-from .cohorts import CohortModel
 from .consent import ConsentModel
 from .history import play_history
 from .membership import MembershipModel
@@ -25,7 +24,7 @@ from .violations import ViolationModel
 for _clause, _subjects, _models in (
     ("3.3.9", "records, tasks, revocations and invalid input", (MembershipModel, ViolationModel)),
     ("12.1.2", "exchanges, notices and amendments", (AveragingModel, NoticeModel, ConsentModel)),
-    ("20.1.3", "cohorts and carried totals", (CarriedTotalModel, CohortModel)),
+    ("20.1.3", "carried totals", (CarriedTotalModel,)),
     ("7.5.4", "exchanges of weights and local updates", (TrainingModel,)),
 ):
     _title = f"a generated history of {_subjects}, with restarts"

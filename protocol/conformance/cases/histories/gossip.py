@@ -50,7 +50,7 @@ def spread(
 ) -> None:
     """Send cards to the tested peer, add them to those `held`, and check which are forwarded.
 
-    A neighbour without capabilities must receive none of the `restricted` cards. The others have
+    A neighbour without `needs` must receive none of the `restricted` cards. The others have
     the capabilities `needs`.
     """
     sent = list_cards(messages)
@@ -62,7 +62,7 @@ def spread(
     new = set(sent).intersection(held.cards()) - ignored
 
     observers = [connect_observer(model.trial, needs=needs) for _ in range(2)]
-    legacy = connect_observer(model.trial, capabilities=())
+    plain = connect_observer(model.trial)
     sender = model.trial.handshake(needs=needs)
     for piece in model.split(b"".join(map(message_frame, messages))):
         sender.send(piece)
@@ -79,5 +79,5 @@ def spread(
                 raise Failed(f"the target did not forward {len(missing)} of {len(new)} new cards")
         if ignored & received:
             raise Failed("the target forwarded a card that it must ignore")
-    if set(list_cards(drain(legacy))).intersection(restricted):
+    if set(list_cards(drain(plain))).intersection(restricted):
         raise Failed("the target forwarded a card to a peer that lacks the capability for it")

@@ -39,7 +39,6 @@ class MembershipModel(Model):
         super().__init__(history)
         self._revocations = Revocations(self.kit.founder.root)
         self._tasks = NewestCards()
-        self._extended: set[bytes] = set()
         inviters = [self.kit.inviter(self.kit.fresh_name()) for _ in range(3)]
         self._invited = [(inviter, self.kit.issue_member(inviter)) for inviter in inviters * 4]
         self._renew_signers()
@@ -57,7 +56,7 @@ class MembershipModel(Model):
         sizes = self.draw("records", [[1], [MAX_CARDS], [2, 7], [5, 1, MAX_CARDS]])
         messages = [Records(tuple(self._draw_record() for _ in range(size))) for size in sizes]
         self.note("4.7.1", f"RECORDS arrive with {sizes} new, older or expired cards")
-        spread(self, self._records, messages, self._extended)
+        spread(self, self._records, messages)
         self.check()
 
     def _draw_record(self) -> bytes:
@@ -71,8 +70,6 @@ class MembershipModel(Model):
         extension = self.random.choice([{}, {}, UNKNOWN_FIELD, {"addresses": ["later://kit"]}])
         body = pack({**to_fields(record), **extension})
         card = sign_card("record", body, signer.key)
-        if extension:
-            self._extended.add(card)
         if record.expires > self.kit.now and not self._revocations.is_key_revoked(signer.peer):
             self._records.ranks[card] = (signer.peer, record.sequence, body)
         return card
@@ -83,7 +80,6 @@ class MembershipModel(Model):
         extended.append(
             derived.make_card(self.trial, self.draw("derived", [*derived.GOOD.values()]))
         )
-        self._extended.update(extended)
         valid = [*extended, make_card(self.trial, "task", self.draw("plain", [*GOOD.values()]))]
         self._tasks.ranks |= {card: (card, 0, b"") for card in valid}
         unfit = [
@@ -96,7 +92,7 @@ class MembershipModel(Model):
         cards = [*valid, *unfit, *foreign, *self._tasks.cards()[:2]]
         self.random.shuffle(cards)
         self.note("4.6.1", f"{len(cards)} new, known, unfit or foreign task cards arrive")
-        spread(self, self._tasks, [TaskCard(card) for card in cards], self._extended)
+        spread(self, self._tasks, [TaskCard(card) for card in cards])
         self.trial.handshake().pause(STORAGE_S)
         self.check()
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from protocol.backward_compat import LATER_CARDS
 from protocol.messages import Renewed, Witness
 
 from ...case import Level
@@ -41,7 +42,7 @@ def fetch_leaf(t: Trial) -> bytes | None:
 @restart_case("6.7.3", "after a restart: a renewed leaf is still presented")
 def renewed_leaf_survives(t: Trial) -> None:
     renewed = t.kit.issue_member(t.kit.founder, "target", at=t.wall() + 60)
-    wire = t.handshake(capabilities=("inviter",))
+    wire = t.handshake(capabilities=(LATER_CARDS, "inviter"))
     wire.send_messages(Renewed(inviter=renewed.inviter, leaf=renewed.leaf))
     deadline = t.clock() + t.timeout_s
     while fetch_leaf(t) != renewed.leaf:

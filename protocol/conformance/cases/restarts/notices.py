@@ -74,7 +74,7 @@ def wait_for_own_notice(t: Trial, wire: Wire, task: bytes, *, is_excused: bool) 
 def excuse_survives(t: Trial) -> None:
     wire = t.handshake(needs=(NOTICES, LEDGER))
     expected = (t.kit.target.peer,)
-    fixture = accept_task(t, ROWS, **CARD, updates="batched", needs=(LEDGER,), expected=expected)
+    fixture = accept_task(t, ROWS, **CARD, expected=expected)
     fixture.leave()
     excuse = wait_for_own_notice(t, wire, fixture.id, is_excused=True)
     restart_target(t)

@@ -20,48 +20,19 @@ from ...fixtures import ROWS
 from ...peer_test_harness import Trial
 from ...verdicts import Failed
 from ..dissemination import collect_cards
-from ..secagg.absent_devices import SCALING, ScriptedFleet
+from ..secagg.absent_devices import ScriptedFleet
 from ..secagg.cohort_fixtures import (
     OTHER_ROWS,
+    SCALING,
     ScriptedCohort,
-    compute_statistics,
     connect_secagg,
     make_distinct_rows,
-    start_first_cohort,
-    start_new_task,
 )
 from ..secagg.unattended_devices import accept_log
 from .fixtures import restart_case, restart_target
 
 WIDE_DIGITS: Final = 7
 """Number of words in a wide value (SPEC 11.2.1)."""
-
-# Tasks without an update policy
-
-
-@restart_case("5.9.4", "after a restart: the contribution history of an erased task is kept")
-def history_survives_erasure(t: Trial) -> None:
-    cohort = start_new_task(t).abort()
-    cohort.fixture.erase()
-    restart_target(t)
-    cohort.fixture.accept(ROWS)
-    if start_first_cohort(t, cohort.fixture).expect_entry().last != cohort.last:
-        raise Failed("the target has lost its contribution history")
-
-
-@restart_case("5.9.4", "after a restart: one added row is not new, and is not contributed")
-def contributed_rows_survive(t: Trial) -> None:
-    cohort = start_new_task(t).abort()
-    cohort.fixture.accept([*ROWS, OTHER_ROWS[0]])
-    restart_target(t)
-    later = start_first_cohort(t, cohort.fixture).start()
-    if later.expect_entry().last != cohort.last:
-        raise Failed("the target counts its rows as new")
-    later.check_input(later.collect(later.members[0]), compute_statistics(ROWS))
-    later.abort()
-
-
-# Tasks with batched updates
 
 
 class RestartedFleet(ScriptedFleet):

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from protocol.backward_compat import LATER_CARDS
 from protocol.cards.task_requirements import LEDGER
 from protocol.cards.tasks import Thresholds
 from protocol.membership.identity import PeerId
@@ -26,7 +27,6 @@ from protocol.release_rule.statements import (
 from protocol.secagg import masking
 from protocol.secagg.attendance import (
     ABSENT_DEVICES,
-    DEFAULT_WAIT_FOR_ABSENT_S,
     Attendance,
     Carry,
     StandingSnapshot,
@@ -35,6 +35,7 @@ from protocol.secagg.attendance import (
 )
 from protocol.secagg.cohort import Cohort
 from protocol.secagg.masking import FixedPointVector
+from protocol.secagg.session import SUMS
 
 from ....release_rule.plans import OFFLINE_GRACE_S
 from ...case import case
@@ -43,28 +44,25 @@ from ...peer_test_harness import Trial
 from ...verdicts import Failed
 from ..dissemination import RECORDS, collect_cards
 from ..exchange_fixtures import READY_S
-from ..task_fixtures import OWNER, TaskFixture, make_manifest, offer_task
+from ..task_fixtures import OWNER, TaskFixture, offer_task
 from .cohort_fixtures import (
     CARD,
     MIN_ROWS,
+    SCALING,
     CohortMember,
     ScriptedCohort,
     compute_statistics,
     connect_member,
     make_cohort,
     make_distinct_rows,
+    sign_statement,
 )
-from .release_ledger import sign_statement
 
 QUORUM: Final = 3
 
 SESSION: Final = bytes(range(16))
 """The session in which the simulated members claim to have contributed their snapshots."""
 
-SCALING: Final = np.zeros((3, len(CARD["columns"]) + 1))
-"""The `moments` of every total. They are zero, because all columns of the task have declared
-ranges.
-"""
 
 N_STATISTICS: Final = sum(np.size(array) for array in compute_statistics(ROWS).values())
 N_LIMBS: Final = 3
@@ -93,14 +91,7 @@ class ScriptedFleet:
             connect_member(t, None, LEDGER, ABSENT_DEVICES, *capabilities) for _ in range(QUORUM)
         ]
         self.partners = tuple(sorted(member.me.peer for member in self.members))
-        fields = {
-            **CARD,
-            "thresholds": Thresholds(MIN_ROWS, QUORUM),
-            "updates": "batched",
-            "wait_for_absent": DEFAULT_WAIT_FOR_ABSENT_S,
-            "needs": (LEDGER, ABSENT_DEVICES),
-            **changes,
-        }
+        fields: dict[str, Any] = {**CARD, "thresholds": Thresholds(MIN_ROWS, QUORUM), **changes}
         self.fixture = offer_task(t, **fields)
         if accept is None:
             self.fixture.accept(make_distinct_rows(t))
@@ -233,11 +224,10 @@ class ScriptedFleet:
         cohort.expect_contribution()
         masked_input = cohort.collect(self.members[0])
         size = len(masked_input) // 8 - masking.CHECK_WORDS
-        cohort.arrays = make_manifest(values=(size,))
         for member in self.members:
-            member.inputs = {"values": np.zeros(size)}
+            member.words = np.zeros(size, np.int64)
         for member in self.members[:n_supporters]:
-            member.inputs["values"][0] = 2.0**-cohort.fractional_bits
+            member.words[0] = 1
         cohort.send_inputs()
         return cohort.aggregate(masked_input)
 
@@ -294,7 +284,7 @@ def attendance_withheld(t: Trial) -> None:
     wire.deliver(Statements((card,)))
     if card not in collect_cards(t.handshake(needs=(LEDGER, ABSENT_DEVICES)), Statements):
         raise Failed("the target did not relay the statement to a peer with the capability")
-    if card in collect_cards(t.handshake(needs=(LEDGER,)), Statements):
+    if card in collect_cards(t.handshake(capabilities=(LATER_CARDS, SUMS, LEDGER)), Statements):
         raise Failed("the target sent attendance to a peer without the capability")
 
 
@@ -337,7 +327,7 @@ def snapshot_is_subtracted(t: Trial) -> None:
     "a total from zero is summed in limbs unless every member supports single words",
     profile=OWNER,
 )
-def limbs_are_kept_for_older_members(t: Trial) -> None:
+def limbs_are_kept_without_single_words(t: Trial) -> None:
     _, (_, statistics) = ScriptedFleet(t).enter_total(QUORUM - 1)
     if len(statistics) != N_LIMBS * N_STATISTICS:
         raise Failed(

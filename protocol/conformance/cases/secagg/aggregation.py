@@ -2,39 +2,38 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from protocol.cards.tasks import Column, Target, Thresholds
+from protocol.cards.tasks import Column, Target
 from protocol.messages import Collect
 from protocol.secagg import masking
 from protocol.secagg.groups import GROUPS
 
 from ...case import Level, case
-from ...fixtures import ROWS, STATISTICS
+from ...fixtures import ROWS
 from ...peer_test_harness import Trial
 from ...verdicts import Failed
-from ..exchange_fixtures import POLL_S, READY_S, check_arrays_close
+from ..exchange_fixtures import POLL_S, check_arrays_close
 from ..exchange_fixtures import ROWS as OURS
-from ..task_fixtures import OWNER, make_manifest, run_owner_action
+from ..task_fixtures import OWNER, run_owner_action
 from .cohort_fixtures import (
     MEMBERS,
-    MIN_ROWS,
-    OTHER_ROWS,
+    RESULT,
+    SCALING,
     CohortMember,
     ScriptedCohort,
     accept_secagg_task,
     announce_members,
+    await_ready_offer,
     compute_statistics,
     connect_member,
     connect_secagg,
     fetch_aggregate,
-    get_shared_task,
-    make_cohort,
     make_fresh_cohort,
-    start_first_cohort,
+    plan_cohort,
     start_new_task,
     wait_for_aggregate,
 )
@@ -52,13 +51,13 @@ def _add_position_case(where: str, lower: int) -> None:
     """
 
     def run(t: Trial) -> None:
-        fixture, found = get_shared_task(t), list[CohortMember]()
+        fixture, found = accept_secagg_task(t), list[CohortMember]()
         while len(found) < MEMBERS - 1:
             me = t.kit.new_member()
             if (me.peer < t.kit.target.peer) == (len(found) < lower):
                 found.append(connect_member(t, me))
-        cohort = make_cohort(t, fixture, found).start()
-        cohort.check_input(cohort.collect(cohort.members[0]), compute_statistics(ROWS))
+        cohort = plan_cohort(t, fixture, found).start_statistics()
+        cohort.check_input(compute_statistics(ROWS))
         cohort.abort()
 
     case(
@@ -75,34 +74,24 @@ _add_position_case("highest", 3)
 
 @case("5.9.8", "a shared secret keeps its leading zero byte", profile=OWNER)
 def secret_with_leading_zero(t: Trial) -> None:
-    cohort = make_fresh_cohort(t, get_shared_task(t)).open()
+    cohort = make_fresh_cohort(t, accept_secagg_task(t)).open()
     theirs = cohort.expect_entry().key
     # A program that holds the secret as an integer loses either end, depending on its byte order.
     for member, position in zip(cohort.members[1:], (0, -1), strict=True):
         peer = member.me.peer
         while (masking.derive_shared_secret(cohort.secrets[peer], theirs) or ZEROS)[position]:
             cohort.secrets[peer] = X25519PrivateKey.from_private_bytes(t.kit.xid() + t.kit.xid())
-    cohort.send_entries(cohort.members[1:])
-    cohort.expect_contribution()
-    cohort.check_input(cohort.collect(cohort.members[0]), compute_statistics(ROWS))
+    cohort.start_statistics()
+    cohort.check_input(compute_statistics(ROWS))
     cohort.abort()
 
 
 @case("5.9.8", "the input is withheld if a member has a low-order key", profile=OWNER)
 def low_order_key(t: Trial) -> None:
-    cohort = make_fresh_cohort(t, get_shared_task(t), MEMBERS)
-    cohort.send_entries(cohort.members[1:])
-    cohort.send_entries(cohort.members[:1], key=ZEROS)
+    cohort = make_fresh_cohort(t, accept_secagg_task(t), MEMBERS).open()
+    cohort.send_entries(cohort.members[-1:], key=ZEROS)
+    cohort.send_entries(cohort.members[:-1])
     cohort.expect_no_contribution()
-
-
-@case("5.9.7", "the target stops contributing when it exceeds the row limit", profile=OWNER)
-def too_many_rows(t: Trial) -> None:
-    few = accept_secagg_task(t, ROWS[1:], thresholds=Thresholds(MIN_ROWS, MEMBERS, len(ROWS) - 1))
-    cohort = start_first_cohort(t, few).start().abort().next().open()
-    xid = cohort.send_collect(cohort.members[0])
-    if few.try_accept(OTHER_ROWS):
-        cohort.expect_refusal(cohort.members[0], xid, READY_S)
 
 
 # Collection.
@@ -114,21 +103,21 @@ def too_many_rows(t: Trial) -> None:
     profile=OWNER,
 )
 def consistent_masked_input(t: Trial) -> None:
-    cohort = make_fresh_cohort(t, get_shared_task(t)).start()
+    cohort = make_fresh_cohort(t, accept_secagg_task(t)).start()
     found = {cohort.collect(participant) for participant in (*cohort.members, cohort.members[0])}
     cohort.abort()
     if len({*found, cohort.collect(cohort.members[1])}) > 1:
         raise Failed("the target sent two different masked inputs for one aggregation")
 
 
-def collect_early(t: Trial, **changes: Any) -> tuple[ScriptedCohort, bytes]:
+def collect_early(t: Trial) -> tuple[ScriptedCohort, bytes]:
     """Request the tested peer's masked input before all members have joined a secure aggregation
     session.
 
     Return the session and the request id.
     """
-    cohort = make_fresh_cohort(t, get_shared_task(t)).open()
-    return cohort, cohort.send_collect(cohort.members[0], **changes)
+    cohort = make_fresh_cohort(t, accept_secagg_task(t)).open()
+    return cohort, cohort.send_collect(cohort.members[0])
 
 
 @case("5.9.10", "two early COLLECTs are both answered, the second with SHARE", profile=OWNER)
@@ -150,29 +139,29 @@ def superseded_collect(t: Trial) -> None:
 
 @case("5.9.10", "COLLECT for a step after the last is refused", profile=OWNER)
 def collect_after_last_step(t: Trial) -> None:
-    cohort, xid = collect_early(t, step=1)
-    cohort.start()
+    cohort = make_fresh_cohort(t, accept_secagg_task(t)).start_statistics()
+    xid = cohort.send_collect(cohort.members[0], step=2)
     cohort.send_inputs()
     cohort.expect_refusal(cohort.members[0], xid)
 
 
 @case("5.9.10", "COLLECT from outside the cohort is refused", profile=OWNER)
 def collect_from_outsider(t: Trial) -> None:
-    cohort, other = make_fresh_cohort(t, get_shared_task(t)).start(), connect_member(t)
+    cohort, other = make_fresh_cohort(t, accept_secagg_task(t)).start(), connect_member(t)
     cohort.expect_refusal(other, cohort.send_collect(other))
     cohort.abort()
 
 
 @case("5.9.10", "COLLECT for an unknown cohort or task is refused", profile=OWNER)
 def collect_unknown_cohort(t: Trial) -> None:
-    cohort = make_fresh_cohort(t, get_shared_task(t), 2)
+    cohort = make_fresh_cohort(t, accept_secagg_task(t), 2)
     for changes in ({"roster": ZEROS}, {"task": ZEROS}):
         cohort.expect_refusal(cohort.members[0], cohort.send_collect(cohort.members[0], **changes))
 
 
 @case("5.9.13", "COLLECT of a block returns the sum of its masked inputs", profile=OWNER)
 def block_sum_served(t: Trial) -> None:
-    cohort = make_fresh_cohort(t, get_shared_task(t), MEMBERS - 1, GROUPS).start()
+    cohort = make_fresh_cohort(t, accept_secagg_task(t), MEMBERS - 1, GROUPS).start_statistics()
     xid = cohort.send_collect(cohort.members[0], block=1)
     cohort.send_inputs()
     block_sum = cohort.receive_masked_input(cohort.members[0], xid)
@@ -188,19 +177,10 @@ def block_sum_served(t: Trial) -> None:
 def block_collection(t: Trial) -> None:
     names = [f"c{k}" for k in range(160)]
     columns = tuple(Column(name, False, None, -1.0, 1.0) for name in names)
-    cohort = start_first_cohort(
-        t,
-        accept_secagg_task(t, [(k / 8,) * (len(names) + 1) for k in range(4)], columns=columns),
-        MEMBERS - 1,
-        GROUPS,
-    )
-    cohort.arrays = make_manifest(
-        rows=(), sums=(len(names) + 1,), second=((len(names) + 1) * (len(names) + 2) // 2,)
-    )
-    for participant in cohort.members:
-        participant.inputs = {spec.name: np.zeros(spec.shape) for spec in cohort.arrays.tensors}
-    cohort.send_entries()
-    cohort.expect_entry()
+    rows = [(k / 8,) * (len(names) + 1) for k in range(4)]
+    fixture = accept_secagg_task(t, rows, columns=columns)
+    cohort = make_fresh_cohort(t, fixture, MEMBERS - 1, GROUPS).start().sum_rows()
+    cohort.set_inputs(compute_statistics(rows))
     asked: dict[int, tuple[CohortMember, Collect]] = {}
     deadline = t.clock() + t.timeout_s
     while len(asked) < 2 and t.clock() < deadline:
@@ -233,19 +213,18 @@ def block_collection(t: Trial) -> None:
 
 @case(
     "5.9.9",
-    "a crash aborts the session but preserves the contribution history",
+    "a session that a crash has aborted is not joined again",
     profile=OWNER,
     is_last=True,
 )
-def history_survives_crash(t: Trial) -> None:
+def crash_aborts_session(t: Trial) -> None:
     cohort = start_new_task(t)
     run_owner_action(t, "restart")
     for participant in cohort.members:
         participant.wire = connect_secagg(t, participant.me)
+    await_ready_offer(t, cohort.fixture, cohort.members[0].wire)
     cohort.send_entries()
     cohort.expect_refusal(cohort.members[0], cohort.send_collect(cohort.members[0]))
-    if cohort.next().open().expect_entry().last != cohort.last:
-        raise Failed("the target lost its contribution history")
 
 
 # Aggregates.
@@ -257,14 +236,10 @@ def history_survives_crash(t: Trial) -> None:
     profile=OWNER,
 )
 def aggregate_served(t: Trial) -> None:
-    cohort = make_fresh_cohort(t, get_shared_task(t)).start()
+    cohort = make_fresh_cohort(t, accept_secagg_task(t)).start_statistics()
     cohort.send_inputs()
     found = wait_for_aggregate(t, cohort.fixture, cohort.roster)
-    check_arrays_close(
-        found,
-        cohort.mean(compute_statistics(ROWS)) | {"starter": np.array(1 / MEMBERS)},
-        "the result",
-    )
+    check_arrays_close(found, cohort.compute_result(), "the result")
 
 
 @case(
@@ -273,10 +248,10 @@ def aggregate_served(t: Trial) -> None:
     profile=OWNER,
 )
 def nonzero_check_words(t: Trial) -> None:
-    before = make_fresh_cohort(t, get_shared_task(t)).start()
+    before = make_fresh_cohort(t, accept_secagg_task(t)).start_statistics()
     before.send_inputs()
     wait_for_aggregate(t, before.fixture, before.roster)
-    cohort = before.next().start()
+    cohort = before.next().start_statistics()
     cohort.send_inputs(lambda masked_input: masked_input[:-1] + bytes([masked_input[-1] ^ 1]))
     cohort.next().start().abort()  # This ensures that the target has finished the previous session.
     wait_for_aggregate(t, cohort.fixture, before.roster)
@@ -285,15 +260,16 @@ def nonzero_check_words(t: Trial) -> None:
 @case("5.9.11", "an inconsistent aggregate is discarded", profile=OWNER)
 def inconsistent_aggregate(t: Trial) -> None:
     rows = [(a, b, "oak") for a, b, _ in ROWS]
-    cohort = start_new_task(t, rows, model="gaussian-nb", target=Target("y", ("oak", "ash")))
-    cohort.arrays = make_manifest(rows=(), counts=(2,), sums=(2, 2), squares=(2, 2))
-    for participant in cohort.members:
-        participant.inputs = {
+    fixture = accept_secagg_task(t, rows, model="lda", target=Target("y", ("oak", "ash")))
+    cohort = make_fresh_cohort(t, fixture).start_statistics()
+    cohort.set_inputs(
+        {
             "rows": np.array(3.0),
             "counts": np.array([1.0, 1.0]),
             "sums": np.zeros((2, 2)),
-            "squares": np.zeros((2, 2)),
+            "second": np.zeros(3),
         }
+    )
     cohort.send_inputs()
     cohort.next().start().abort()
     if fetch_aggregate(t, cohort.fixture) is not None:
@@ -305,7 +281,8 @@ def gossip_refused(t: Trial) -> None:
     fixture = accept_secagg_task(t)
     announce_members(t, fixture)
     fixture.make_exchange(
-        fixture.part_spec(arrays=STATISTICS), compute_statistics(OURS) | {"starter": np.array(1.0)}
+        fixture.part_spec(arrays=RESULT),
+        compute_statistics(OURS) | {"starter": np.array(1.0), "moments": SCALING},
     ).expect_refusal("policy")
 
 

@@ -1,8 +1,8 @@
 """Simulated cohorts that run secure aggregation with the tested peer (SPEC 5.9).
 
-Most cases share one task to which the tested peer has already contributed, so its owner only acts
-once. Each case uses new members and a higher cohort number. The members are not connected to each
-other, because the test harness computes all their inputs.
+Each case has a task of its own, and new members that always offer fresh rows. The tested peer can
+therefore plan one version after another. The members adopt its permit, which the cases of chapters
+10 and 20 check. They are not connected to each other, because the kit computes all their inputs.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Any, Final
 import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
+from protocol.cards.task_requirements import LEDGER
 from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.membership.identity import Identity, PeerId
 from protocol.messages import (
@@ -25,16 +26,36 @@ from protocol.messages import (
     Result,
     Share,
 )
+from protocol.release_rule.statements import (
+    STATEMENT,
+    Account,
+    Offer,
+    Stage,
+    Statement,
+    Statements,
+    Status,
+    open_statement,
+)
 from protocol.secagg import masking
-from protocol.secagg.cohort import Cohort, derive_round_id, member_set_digest
+from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S, Attendance
+from protocol.secagg.cohort import Cohort, derive_round_id
 from protocol.secagg.groups import ROOT_GROUP
+from protocol.secagg.masking import FixedPointVector
 from protocol.secagg.session import SUMS
-from protocol.tensors import Array, Arrays, Manifest, decode
+from protocol.signed_envelopes import sign_card
+from protocol.tensors import Array, Arrays, Manifest, TensorSpec, decode
 
 from ...fixtures import ROWS, STATISTICS, Kit, TaskChanges
 from ...peer_test_harness import Chunk, Trial, Wire
+from ...reference_session import (
+    decode_power_sums,
+    decode_second_input,
+    encode_row_count,
+    encode_second_input,
+)
+from ...reference_statistics import build_manifest
 from ...verdicts import Failed
-from ..exchange_fixtures import POLL_S, READY_S, request_result
+from ..exchange_fixtures import READY_S, request_result
 from ..exchange_fixtures import ROWS as OURS
 from ..task_fixtures import TaskFixture, accept_task, announce_task
 
@@ -45,7 +66,6 @@ RANGE: Final = 8.0
 """Features and the regression target range from -RANGE to RANGE."""
 
 MIN_ROWS: Final = 3
-MAX_ROWS: Final = 1000
 MEMBERS: Final = 4
 """The task's thresholds. Most cohorts consist of the target and three members with fresh inputs."""
 
@@ -53,7 +73,10 @@ CARD: Final[TaskChanges] = {
     "privacy": "sums",
     "columns": tuple(Column(name, False, None, -RANGE, RANGE) for name in ("a", "b")),
     "target": Target("y", (), -RANGE, RANGE),
-    "thresholds": Thresholds(MIN_ROWS, MEMBERS, MAX_ROWS),
+    "thresholds": Thresholds(MIN_ROWS, MEMBERS),
+    "updates": "batched",
+    "wait_for_absent": DEFAULT_WAIT_FOR_ABSENT_S,
+    "needs": (LEDGER, ABSENT_DEVICES),
 }
 """Field overrides that turn the kit's default task into a secure aggregation task."""
 
@@ -69,11 +92,15 @@ POINT: Final = hashlib.sha256(b"chinwag point\0").digest()
 """Digest of the empty initial state of step 0 of `statistics` (SPEC 5.9.6)."""
 
 
-def without_starter(arrays: Manifest) -> Manifest:
-    """Return a copy of an array layout without the array named `starter`, which only serves to
-    estimate the number of peers.
-    """
-    return Manifest(tuple(spec for spec in arrays.tensors if spec.name != "starter"))
+SCALING: Final = np.zeros((3, len(CARD["columns"]) + 1))
+"""The `moments` of every total. They are zero, because all columns of the task have declared
+ranges.
+"""
+
+RESULT: Final = Manifest(
+    (*STATISTICS.tensors[:2], TensorSpec("moments", SCALING.shape), *STATISTICS.tensors[2:])
+)
+"""The arrays of the task's result (SPEC 11.3.2)."""
 
 
 def compute_statistics(rows: Iterable[Sequence[float]]) -> dict[str, Array]:
@@ -98,16 +125,23 @@ def make_distinct_rows(t: Trial, rows: Iterable[Sequence[float]] = ROWS) -> list
 
 @dataclass(slots=True)
 class CohortMember:
-    """A simulated participant in secure aggregation.
-
-    `inputs` holds its unmasked arrays, and `last` identifies the previous session to which it
-    contributed, if any.
+    """A simulated participant in secure aggregation. `words` is its unmasked input to the current
+    step.
     """
 
     me: Identity
     wire: Wire
-    last: bytes | None = None
-    inputs: Arrays = field(default_factory=lambda: compute_statistics(OURS))
+    words: FixedPointVector = field(default_factory=lambda: np.zeros(0, np.int64))
+
+
+def sign_statement(
+    signer: Identity, content: Account | Offer, sequence: int = 1, kind: str = STATEMENT
+) -> bytes:
+    if isinstance(content, Account):
+        body = Statement(sequence, content)
+    else:
+        body = Statement(sequence, offer=content)
+    return sign_card(kind, body.encode(), signer.key)
 
 
 def connect_member(t: Trial, me: Identity | None = None, *capabilities: str) -> CohortMember:
@@ -136,7 +170,6 @@ class ScriptedCohort:
     roster: Cohort
     secrets: dict[PeerId, X25519PrivateKey]
     """The members' ephemeral private keys for this cohort."""
-    arrays: Manifest = field(default_factory=lambda: without_starter(STATISTICS))
     part: str = "statistics"
     step: int = 0
     point: bytes = POINT
@@ -145,17 +178,16 @@ class ScriptedCohort:
     """The target's ENTRY, once received."""
     requests: dict[PeerId, Collect] = field(default_factory=dict)
     """The COLLECT that each member has received from the target."""
+    permit: bytes | None = None
+    """The permit that the members send."""
+    n_rows: int = 0
+    """The rows of all members, once they are summed."""
+    fractional_bits: int | None = None
+    """The precision of the current step, or None if it sums limbs (SPEC 20.1.6)."""
 
     @property
     def digest(self) -> bytes:
         return self.roster.digest(self.fixture.id)
-
-    @property
-    def last(self) -> bytes:
-        """The identifier that a participant sends in later secure aggregation sessions to declare
-        that its data was used in this one.
-        """
-        return member_set_digest(self.roster.members) + self.digest
 
     def next(self, *more: CohortMember) -> ScriptedCohort:
         """Return a new secure aggregation session with a higher sequence number and the same
@@ -176,7 +208,7 @@ class ScriptedCohort:
             starter=roster.starter,
             members=roster.members,
             key=self.key(participant),
-            last=participant.last,
+            permit=self.permit,
             group=roster.group or None,
         )
         return replace(entry, **changes)
@@ -189,28 +221,33 @@ class ScriptedCohort:
             participant.wire.send_messages(self.entry(participant, **changes))
 
     def open(self) -> ScriptedCohort:
-        """Have just one simulated member join this secure aggregation session, wait for the tested
-        peer to join too, and return self.
+        """Have the first member join this session, wait until the tested peer joins it with a
+        permit, and return self.
 
         No masked input can be sent until the other members have joined.
         """
-        self.send_entries(self.members[:1])
-        self.expect_entry()
+        if self.permit is None:
+            self.send_entries(self.members[:1])
+            self.permit = self.expect_entry().permit
+            self.send_entries(self.members[:1])
         return self
 
     def expect_entry(self) -> Entry:
-        """Wait until every simulated member has received the tested peer's message joining this
-        secure aggregation session (ENTRY), and return it.
+        """Wait until every member has received the tested peer's ENTRY for this session with a
+        permit, and return it.
         """
         for participant in self.members if self.target_entry is None else ():
             self.target_entry = self._receive(
-                participant, self._is_ours, f"ENTRY for cohort {self.roster.number}"
+                participant,
+                self._is_ours,
+                f"ENTRY with a permit for cohort {self.roster.number}",
+                READY_S,
             )
         assert self.target_entry is not None
         return self.target_entry
 
     def _is_ours(self, message: object) -> bool:
-        if not isinstance(message, Entry):
+        if not isinstance(message, Entry) or message.permit is None:
             return False
         members = tuple(map(PeerId, message.members))
         roster = Cohort(
@@ -224,9 +261,42 @@ class ScriptedCohort:
         """Have all simulated members join this secure aggregation session, check that the tested
         peer contributes its input, and return self.
         """
-        self.send_entries()
+        self.open().send_entries()
         self.expect_contribution()
         return self
+
+    def sum_rows(self) -> ScriptedCohort:
+        """Complete the steps of a started session that precede the statistics, and return self.
+        Each member then holds the statistics of its default rows as its next input.
+        """
+        task = self.fixture.task
+        if not task.carries_totals:
+            # No member holds the totals of an interrupted run (SPEC 20.4.1).
+            for participant in self.members:
+                participant.words = np.zeros(4 * len(self.roster.members), np.int64)
+            self.send_inputs()
+            self.expect_step(self.part, 1, POINT)
+        for participant in self.members:
+            participant.words = encode_row_count(task, len(OURS))
+        total = self.aggregate(self.collect(self.members[0]))
+        self.send_inputs()
+        self.n_rows = int(decode_power_sums(task, total)[0])
+        if not task.carries_totals or total[0] == len(self.roster.members):
+            self.fractional_bits = masking.fractional_bits(self.part, 1, self.n_rows)
+        self.step += 1
+        self.point = masking.hash_arrays({"moments": np.zeros((3, len(task.columns) + 1))})
+        self.set_inputs(compute_statistics(OURS))
+        return self
+
+    def start_statistics(self) -> ScriptedCohort:
+        """Start this session, and return it once the tested peer has sent its statistics."""
+        self.start().sum_rows().expect_contribution()
+        return self
+
+    def set_inputs(self, arrays: Arrays) -> None:
+        """Give every member the same input to this step, from arrays in manifest order."""
+        for participant in self.members:
+            participant.words = encode_second_input(arrays, self.fractional_bits)
 
     def expect_contribution(self) -> None:
         """Check that the tested peer requests every member's masked input for this aggregation
@@ -255,7 +325,6 @@ class ScriptedCohort:
         self.members[0].wire.pause(DECISION_S)
         for participant in self.members:
             participant.wire.expect_alive()
-            participant.last = None
         self.next().start().abort()
 
     def send_collect(self, participant: CohortMember, **changes: Any) -> bytes:
@@ -332,11 +401,6 @@ class ScriptedCohort:
     def collect(self, participant: CohortMember) -> bytes:
         return self.receive_masked_input(participant, self.send_collect(participant))
 
-    @property
-    def fractional_bits(self) -> int:
-        """The number of fractional bits in the fixed-point encoding (SPEC 5.9.7)."""
-        return masking.fractional_bits(self.part, len(self.roster.members), MAX_ROWS)
-
     def mask_input(self, participant: CohortMember) -> bytes:
         """Compute a simulated member's masked input."""
         assert self.target_entry is not None
@@ -347,9 +411,8 @@ class ScriptedCohort:
             peer: masking.derive_shared_secret(self.secrets[participant.me.peer], key) or b""
             for peer, key in keys.items()
         }
-        numbers = masking.quantize(self.arrays, participant.inputs, self.fractional_bits)
         return masking.mask_input(
-            numbers,
+            participant.words,
             derive_round_id(self.digest, self.part, self.step, self.point),
             participant.me.peer,
             secrets,
@@ -388,44 +451,53 @@ class ScriptedCohort:
 
     # Aggregates.
 
-    def expect_step(self, part: str, step: int, point: bytes, arrays: Manifest) -> ScriptedCohort:
-        """Check that the tested peer starts the given round of a multi-round secure aggregation
-        unprompted, and return a copy of this session at that round.
-        """
-        found = replace(self, part=part, step=step, point=point, arrays=arrays, requests={})
-        found.expect_contribution()
-        return found
+    def expect_step(self, part: str, step: int, point: bytes) -> None:
+        """Check that the tested peer goes on to the given step unprompted."""
+        self.part = part
+        self.step = step
+        self.point = point
+        self.expect_contribution()
 
     def aggregate(self, masked_input: bytes) -> masking.FixedPointVector:
         """Sum the tested peer's masked input with those of the members. Raises Failed if the masks
         do not cancel.
         """
+        n_words = len(self.members[0].words)
+        if len(masked_input) != 8 * (n_words + masking.CHECK_WORDS):
+            raise Failed(
+                f"the input to step {self.step} has {len(masked_input)} bytes, not {n_words} words and the check words"
+            )
         total = masking.unmask_aggregate([masked_input, *map(self.mask_input, self.members)])
         if total is None:
             raise Failed("the masks do not cancel: the check words are not zero")
         return total
 
-    def check_input(self, masked_input: bytes, state: Arrays) -> None:
-        """Check that the tested peer's masked input encodes the expected arrays."""
-        rest = self.aggregate(masked_input) - sum(
-            masking.quantize(self.arrays, participant.inputs, self.fractional_bits)
-            for participant in self.members
-        )
-        wanted = masking.quantize(self.arrays, state, self.fractional_bits)
-        if np.abs(rest - wanted).max() > TOLERANCE * 2.0**self.fractional_bits:
-            raise Failed(f"the target contributed {rest.tolist()}, not {wanted.tolist()}")
+    def unmask_input(self) -> FixedPointVector:
+        """Collect the tested peer's input to the current step, and return it without its masks."""
+        words = self.aggregate(self.collect(self.members[0]))
+        for participant in self.members:
+            words = words - participant.words
+        return words
 
-    def unmask_mean(self, n_members: int) -> Arrays:
-        """Collect the tested peer's masked input, and return the aggregate over `n_members`."""
+    def check_input(self, state: Arrays) -> None:
+        """Check that the tested peer's input to the current step encodes the expected arrays."""
+        found = decode_second_input(self.unmask_input(), self.fractional_bits)
+        wanted = np.concatenate([np.ravel(array) for array in state.values()])
+        if np.abs(found - wanted).max() > TOLERANCE:
+            raise Failed(f"the target contributed {found.tolist()}, not {wanted.tolist()}")
+
+    def unmask_mean(self, like: Arrays, divisor: int) -> Arrays:
+        """Return the total of this step over `divisor`, in arrays shaped as in `like`."""
+        assert self.fractional_bits is not None
         total = self.aggregate(self.collect(self.members[0]))
-        return masking.dequantize_mean(self.arrays, total, self.fractional_bits, n_members)
+        return masking.dequantize_mean(build_manifest(like), total, self.fractional_bits, divisor)
 
-    def mean(self, state: Arrays) -> dict[str, Array]:
-        """Return the expected aggregation result: the mean of the simulated members' inputs and the
-        tested peer's unmasked arrays `state`.
-        """
-        every = [state, *(participant.inputs for participant in self.members)]
-        return {name: np.mean([arrays[name] for arrays in every], axis=0) for name in state}
+    def compute_result(self) -> dict[str, Array]:
+        """Return the result of a session in which everybody has the default rows."""
+        n_peers = len(self.roster.members)
+        totals = compute_statistics([*ROWS, *OURS * len(self.members)])
+        means = {name: array / n_peers for name, array in totals.items()}
+        return means | {"starter": np.array(1 / n_peers), "moments": SCALING}
 
 
 def make_cohort(
@@ -444,13 +516,48 @@ def make_cohort(
     )
 
 
+def plan_cohort(
+    t: Trial, fixture: TaskFixture, members: list[CohortMember], group: str = ROOT_GROUP
+) -> ScriptedCohort:
+    """Let members offer fresh rows, and return a session for which the target gets a permit."""
+    await_ready_offer(t, fixture, members[0].wire)
+    account = Account((fixture.id,), Stage.PROTECTED, 0, ())
+    offer = Offer(fixture.id, Status.READY, 0, (), is_fresh=True, attendance=Attendance((), (), ()))
+
+    # All members are `loading` first, so that the target does not plan with only some of them.
+    for member in members:
+        loading = sign_statement(member.me, replace(offer, status=Status.LOADING), 2)
+        member.wire.deliver(Statements((sign_statement(member.me, account, 1), loading)))
+    for member in members:
+        member.wire.send_messages(Statements((sign_statement(member.me, offer, 3),)))
+    return make_cohort(t, fixture, members, group)
+
+
+def await_ready_offer(t: Trial, fixture: TaskFixture, wire: Wire) -> None:
+    """Wait until the tested peer has loaded its rows. `wire` must not have been read yet."""
+    while True:
+        message = wire.expect_any(Statements, "a ready offer", READY_S)
+        for signer, statement in map(open_statement, message.cards):
+            offer = statement.offer
+            if signer != t.kit.target.peer or offer is None:
+                continue
+            if offer.scope == fixture.id and offer.status == Status.READY:
+                return
+
+
 def make_fresh_cohort(
     t: Trial, fixture: TaskFixture, count: int = MEMBERS - 1, *capabilities: str
 ) -> ScriptedCohort:
-    """Create a scripted secure aggregation session between the tested peer and `count` new
-    simulated members that have never contributed.
-    """
-    return make_cohort(t, fixture, [connect_member(t, None, *capabilities) for _ in range(count)])
+    """Return a session of the tested peer and `count` new members that offer fresh rows."""
+    return plan_cohort(t, fixture, [connect_member(t, None, *capabilities) for _ in range(count)])
+
+
+def make_unplanned_cohort(
+    t: Trial, fixture: TaskFixture, members: list[CohortMember], group: str = ROOT_GROUP
+) -> ScriptedCohort:
+    """Return a session whose members make no offer, so that the target proposes none itself."""
+    await_ready_offer(t, fixture, members[0].wire)
+    return make_cohort(t, fixture, members, group)
 
 
 # Tasks.
@@ -466,38 +573,13 @@ def accept_secagg_task(
     return accept_task(t, rows, **{**CARD, **changes})
 
 
-def start_first_cohort(
-    t: Trial, fixture: TaskFixture, count: int = MEMBERS - 1, *capabilities: str
-) -> ScriptedCohort:
-    """Start and return a task's first secure aggregation session, repeating the invitation until
-    the tested peer has loaded its data and joins.
-    """
-    participant = make_fresh_cohort(t, fixture, count, *capabilities)
-    wire, deadline = participant.members[0].wire, t.clock() + READY_S
-    while not any(isinstance(message, Entry) for message in wire.inbox) and t.clock() < deadline:
-        participant.send_entries()
-        wire.pause(POLL_S)
-    return participant
-
-
 def start_new_task(
     t: Trial, rows: Iterable[Iterable[object]] = ROWS, **changes: Any
 ) -> ScriptedCohort:
     """Create a secure aggregation task, and return its first session once the tested peer has
     contributed to it.
     """
-    return start_first_cohort(t, accept_secagg_task(t, rows, **changes)).start()
-
-
-def get_shared_task(t: Trial) -> TaskFixture:
-    """Return the secure aggregation task that most conformance cases reuse.
-
-    On first use, create it and have the tested peer contribute once.
-    """
-    if t.kit.secagg_task is None:
-        fixture = start_new_task(t).abort().fixture
-        t.kit.secagg_task = fixture.task, fixture.id
-    return TaskFixture(t, *t.kit.secagg_task)
+    return make_fresh_cohort(t, accept_secagg_task(t, rows, **changes)).start()
 
 
 def announce_members(t: Trial, fixture: TaskFixture) -> list[CohortMember]:
@@ -530,6 +612,6 @@ def wait_for_aggregate(t: Trial, fixture: TaskFixture, roster: Cohort) -> Arrays
                 f"the target serves {'nothing' if found is None else f'epoch {found[0].epoch}'}, not cohort {roster.number}"
             )
     about, payload = found
-    if (about.encoding, about.size) != ("f64", STATISTICS.size("f64")):
+    if (about.encoding, about.size) != ("f64", RESULT.size("f64")):
         raise Failed(f"an aggregate arrived as {about.encoding}, {about.size} bytes")
-    return dict(decode(STATISTICS, payload, "f64"))
+    return dict(decode(RESULT, payload, "f64"))

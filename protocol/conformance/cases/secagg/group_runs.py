@@ -13,7 +13,6 @@ from protocol.frames import encode_frame
 from protocol.membership.identity import Identity
 from protocol.messages import CHUNK_TYPE, Entry
 from protocol.release_rule.statements import Account, Offer, Stage, Statements, Status
-from protocol.secagg.attendance import ABSENT_DEVICES
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 from protocol.secagg.group_run_messages import (
     CALLING,
@@ -41,9 +40,15 @@ from ...verdicts import Failed
 from ..dissemination import revoke_by_root, send_revocations
 from ..exchange_fixtures import READY_S
 from ..task_fixtures import OWNER, TaskFixture, accept_task, announce_task
-from .cohort_fixtures import CARD, MIN_ROWS, CohortMember, connect_member, make_distinct_rows
+from .cohort_fixtures import (
+    CARD,
+    MIN_ROWS,
+    CohortMember,
+    connect_member,
+    make_distinct_rows,
+    sign_statement,
+)
 from .groups import create_members, sibling_group, target_group
-from .release_ledger import sign_statement
 
 GROUP_SIZE: Final = 3
 
@@ -57,8 +62,6 @@ def accept_evaluated_task(t: Trial) -> TaskFixture:
     fields: TaskChanges = {
         **CARD,
         "thresholds": Thresholds(MIN_ROWS, GROUP_SIZE),
-        "updates": "batched",
-        "needs": (LEDGER, ABSENT_DEVICES),
         "wait_for_absent": 0,
         "is_evaluated": True,
     }

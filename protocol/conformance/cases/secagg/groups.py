@@ -14,22 +14,25 @@ from protocol.secagg.groups import GROUPS, ROOT_GROUP, id_prefix_bits, is_in_gro
 from protocol.tensors import Arrays, decode, encode
 
 from ...case import Level, case
-from ...fixtures import ROWS, STATISTICS
+from ...fixtures import ROWS
 from ...peer_test_harness import Trial
 from ...verdicts import Failed
 from ..exchange_fixtures import READY_S, check_arrays_close, request_result, send_result
 from ..task_fixtures import OWNER, TaskFixture, announce_task
 from .cohort_fixtures import (
     MEMBERS,
+    RESULT,
+    SCALING,
     CohortMember,
     ScriptedCohort,
     accept_secagg_task,
     compute_statistics,
     connect_member,
     connect_secagg,
-    get_shared_task,
     make_cohort,
     make_fresh_cohort,
+    make_unplanned_cohort,
+    plan_cohort,
     start_new_task,
     wait_for_aggregate,
 )
@@ -64,7 +67,7 @@ def make_group_cohort(t: Trial, fixture: TaskFixture) -> ScriptedCohort:
     """Create a secure aggregation session between the tested peer and simulated members of its
     aggregation group (those with the same peer id prefix).
     """
-    return make_cohort(t, fixture, connect_group_members(t, target_group(t)), target_group(t))
+    return plan_cohort(t, fixture, connect_group_members(t, target_group(t)), target_group(t))
 
 
 def fetch_group_aggregate(
@@ -79,7 +82,7 @@ def fetch_group_aggregate(
     if found is None:
         return None
     answer, payload = found
-    return answer, dict(decode(STATISTICS, payload, "f64"))
+    return answer, dict(decode(RESULT, payload, "f64"))
 
 
 def wait_for_group_aggregate(
@@ -105,12 +108,12 @@ def replicate_aggregate(t: Trial, fixture: TaskFixture, group: str) -> None:
     """
     cohort = connect_group_members(t, group, 1)[0]
     number = t.kit.epoch()
-    state = {**compute_statistics(ROWS), "starter": np.array(0.25)}
+    state = {**compute_statistics(ROWS), "starter": np.array(0.25), "moments": SCALING}
     cohort.wire.send_messages(
         Total(task=fixture.id, group=group, number=number, starter=cohort.me.peer)
     )
     asked = cohort.wire.expect(Fetch, group=group)
-    payload = encode(STATISTICS, state, "f64", None)
+    payload = encode(RESULT, state, "f64", None)
     send_result(cohort.wire, asked, Epoch(number, cohort.me.peer), payload)
     wait_for_group_aggregate(t, fixture, group, number=number)
 
@@ -129,8 +132,7 @@ def group_cohort_started(t: Trial) -> None:
         for member in create_members(t, group, MAX_COHORT_SIZE // 2 + 4):
             announce_task(t, wire, member, fixture.id)
     found = connect_group_members(t, target_group(t))
-    for cohort in found:
-        announce_task(t, cohort.wire, cohort.me, fixture.id)
+    plan_cohort(t, fixture, found)
     message = found[0].wire.expect(Entry, READY_S)
     if not message.group or not is_in_group(message.group, t.kit.target.peer):
         raise Failed(
@@ -140,15 +142,15 @@ def group_cohort_started(t: Trial) -> None:
 
 @case("5.10.2", "the target joins and contributes to a cohort of its group", profile=OWNER)
 def group_aggregation(t: Trial) -> None:
-    cohort = make_group_cohort(t, get_shared_task(t)).start()
-    cohort.check_input(cohort.collect(cohort.members[0]), compute_statistics(ROWS))
+    cohort = make_group_cohort(t, accept_secagg_task(t)).start_statistics()
+    cohort.check_input(compute_statistics(ROWS))
     cohort.abort()
 
 
 @case("5.10.2", "a group cohort with a member from another group is not joined", profile=OWNER)
 def member_outside_group(t: Trial) -> None:
-    fixture = get_shared_task(t)
-    cohort = make_cohort(
+    fixture = accept_secagg_task(t)
+    cohort = make_unplanned_cohort(
         t,
         fixture,
         [
@@ -170,8 +172,8 @@ def member_outside_group(t: Trial) -> None:
     level=Level.SHOULD,
 )
 def aggregate_announced(t: Trial) -> None:
-    fixture, neighbour = get_shared_task(t), connect_member(t, None, GROUPS)
-    cohort = make_group_cohort(t, fixture).start()
+    fixture, neighbour = accept_secagg_task(t), connect_member(t, None, GROUPS)
+    cohort = make_group_cohort(t, fixture).start_statistics()
     cohort.send_inputs()
     announcement = Total(
         task=fixture.id,
@@ -184,24 +186,17 @@ def aggregate_announced(t: Trial) -> None:
 
 @case("5.10.3", "the target serves a group aggregate", profile=OWNER)
 def aggregate_served(t: Trial) -> None:
-    fixture = get_shared_task(t)
-    cohort = make_group_cohort(t, fixture).start()
+    fixture = accept_secagg_task(t)
+    cohort = make_group_cohort(t, fixture).start_statistics()
     cohort.send_inputs()
     found = wait_for_group_aggregate(t, fixture, target_group(t), number=cohort.roster.number)
-    check_arrays_close(
-        found,
-        {
-            **cohort.mean(compute_statistics(ROWS)),
-            "starter": np.array(1 / len(cohort.roster.members)),
-        },
-        "the total",
-    )
+    check_arrays_close(found, cohort.compute_result(), "the total")
 
 
 @case("5.10.3", "FETCH of an unknown group's aggregate is refused", profile=OWNER)
 def unknown_group(t: Trial) -> None:
     connect_secagg(t, t.kit.new_member(), GROUPS)
-    wait_for_group_aggregate(t, get_shared_task(t), target_group(t) * 16, number=None)
+    wait_for_group_aggregate(t, accept_secagg_task(t), target_group(t) * 16, number=None)
 
 
 @case(
@@ -211,14 +206,14 @@ def unknown_group(t: Trial) -> None:
     level=Level.SHOULD,
 )
 def aggregate_replicated(t: Trial) -> None:
-    fixture = get_shared_task(t)
+    fixture = accept_secagg_task(t)
     replicate_aggregate(t, fixture, sibling_group(t))
 
 
 @case("5.10.4", "newer aggregates of both subgroups supersede the parent's", profile=OWNER)
 def subgroups_supersede_parent(t: Trial) -> None:
-    fixture = get_shared_task(t)
-    cohort = make_fresh_cohort(t, fixture).start()
+    fixture = accept_secagg_task(t)
+    cohort = make_fresh_cohort(t, fixture).start_statistics()
     cohort.send_inputs()
     wait_for_aggregate(t, fixture, cohort.roster)
     replicate_aggregate(t, fixture, target_group(t))

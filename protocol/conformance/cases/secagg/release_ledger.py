@@ -11,21 +11,18 @@ from typing import Any
 
 from protocol.cards.task_requirements import LEDGER, SUBMODELS
 from protocol.cards.tasks import Thresholds
-from protocol.membership.identity import Identity
 from protocol.messages import CloseCode, Entry
 from protocol.release_rule.plans import Plan, Role
 from protocol.release_rule.statements import (
-    STATEMENT,
     Account,
     Offer,
     Stage,
-    Statement,
     Statements,
     Status,
     Version,
     open_statement,
 )
-from protocol.signed_envelopes import sign_card
+from protocol.secagg.attendance import ABSENT_DEVICES
 
 from ...case import case
 from ...peer_test_harness import Trial
@@ -33,17 +30,14 @@ from ...verdicts import Failed
 from ..dissemination import RECORDS, collect_cards
 from ..exchange_fixtures import READY_S
 from ..task_fixtures import OWNER, accept_task
-from .cohort_fixtures import CARD, MIN_ROWS, CohortMember, connect_member, make_distinct_rows
-
-
-def sign_statement(
-    signer: Identity, content: Account | Offer, sequence: int = 1, kind: str = STATEMENT
-) -> bytes:
-    if isinstance(content, Account):
-        body = Statement(sequence, content)
-    else:
-        body = Statement(sequence, offer=content)
-    return sign_card(kind, body.encode(), signer.key)
+from .cohort_fixtures import (
+    CARD,
+    MIN_ROWS,
+    CohortMember,
+    connect_member,
+    make_distinct_rows,
+    sign_statement,
+)
 
 
 class ScriptedLedgers:
@@ -54,13 +48,7 @@ class ScriptedLedgers:
     def __init__(self, t: Trial, n_partners: int = 2, **changes: Any) -> None:
         self._target, self._sequence = t.kit.target.peer, count(1)
         self.members = [connect_member(t, None, LEDGER) for _ in range(n_partners)]
-        fields = {
-            **CARD,
-            "thresholds": Thresholds(MIN_ROWS, 3),
-            "updates": "batched",
-            "needs": (LEDGER,),
-            **changes,
-        }
+        fields: dict[str, Any] = {**CARD, "thresholds": Thresholds(MIN_ROWS, 3), **changes}
         self.scope = accept_task(t, make_distinct_rows(t), **fields).id
         self.peers = tuple(sorted([self._target, *(member.me.peer for member in self.members)]))
         self.account = Account((self.scope,), Stage.PROTECTED, 0, ())
@@ -165,7 +153,9 @@ def quorum_of_fresh_snapshots(t: Trial) -> None:
 )
 def clusters_need_all_fresh(t: Trial) -> None:
     check_all_must_be_fresh(
-        ScriptedLedgers(t, 3, needs=(LEDGER, SUBMODELS), clusters=2, prunes_clusters=True)
+        ScriptedLedgers(
+            t, 3, needs=(LEDGER, ABSENT_DEVICES, SUBMODELS), clusters=2, prunes_clusters=True
+        )
     )
 
 

@@ -35,7 +35,7 @@ from ...reference_statistics import (
 )
 from ...sample_tables import Table, describe_secure_task
 from ...verdicts import Failed, Hung
-from ..task_fixtures import OWNER, make_manifest
+from ..task_fixtures import OWNER
 from .absent_devices import ScriptedFleet
 from .cohort_fixtures import ScriptedCohort, fetch_aggregate
 
@@ -56,25 +56,11 @@ def run_step(cohort: ScriptedCohort, inputs: list[FixedPointVector]) -> FixedPoi
     masks.
     """
     cohort.expect_contribution()
-    masked_input = cohort.collect(cohort.members[0])
-    n_words = len(inputs[0])
-    if len(masked_input) != 8 * (n_words + masking.CHECK_WORDS):
-        raise Failed(
-            f"the input to step {cohort.step} has {len(masked_input)} bytes, not {n_words} words and the check words"
-        )
-
-    # Masks are additive, so each member's words are added to its masked zeros. Floats could not
-    # hold them exactly.
-    cohort.arrays = make_manifest(values=(n_words,))
     for member, words in zip(cohort.members, inputs, strict=True):
-        member.inputs = {"values": np.zeros(n_words)}
-        plain = np.pad(words, (0, masking.CHECK_WORDS)).astype("<i8").tobytes()
-        cohort.send_input(
-            member,
-            cohort.requests[member.me.peer].xid,
-            masking.sum_masked_inputs([cohort.mask_input(member), plain]),
-        )
-    return cohort.aggregate(masked_input)
+        member.words = words
+    contributed = cohort.unmask_input()
+    cohort.send_inputs()
+    return contributed
 
 
 class DefaultSession:

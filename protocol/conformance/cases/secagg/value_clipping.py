@@ -5,26 +5,25 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import date
 from typing import Any, Final
 
 import numpy as np
 
-from protocol.cards.task_requirements import DERIVED_COLUMNS
 from protocol.cards.tasks import Column, Target
 
 from ...case import Level, add_case, case
 from ...fixtures import Kit
 from ...peer_test_harness import Trial
+from ...reference_session import select_summed
 from ..card_fields import ColumnFields, TargetFields, TaskFields
 from ..dissemination import RECORDS, check_card_forwarded, check_card_ignored
-from ..task_fixtures import OWNER, make_manifest
+from ..task_fixtures import OWNER
 from ..tasks import make_unchecked_card
 from .cohort_fixtures import (
-    CARD,
     RANGE,
+    accept_secagg_task,
     connect_secagg,
-    start_new_task,
+    make_fresh_cohort,
 )
 
 # Task card validation.
@@ -56,8 +55,8 @@ BAD: Final[Mapping[str, TaskFields]] = {
         "thresholds": {**THREE, "max_rows": 1000},
     },
 }
-"""Invalid field overrides, keyed by description. Older peers do not know these rules and may
-forward such cards.
+"""Invalid field overrides, keyed by description. A peer without secure aggregation need not know
+these rules, and may forward such cards.
 """
 
 
@@ -90,14 +89,8 @@ def check_scaled_input(
 
     The check compares the peer's unmasked input with the sufficient statistics of `wanted`.
     """
-    cohort = start_new_task(t, rows, **changes)
-    state = dict(Kit.statistics(wanted))
-    cohort.arrays = make_manifest(
-        **{name: np.shape(state[name]) for name in ("rows", "sums", "second")}
-    )
-    for participant in cohort.members:
-        participant.inputs = {name: np.zeros(np.shape(array)) for name, array in state.items()}
-    cohort.check_input(cohort.collect(cohort.members[0]), state)
+    cohort = make_fresh_cohort(t, accept_secagg_task(t, rows, **changes)).start_statistics()
+    cohort.check_input(select_summed(Kit.statistics(wanted)))
 
 
 @case("7.3.11", "out-of-range features and targets are clipped", profile=OWNER)
@@ -112,21 +105,3 @@ def ranges_at_zero(t: Trial) -> None:
     wanted = ((-1.0, -0.5, -1.0), (-1.0, 1.0, 1.0), (1.0, -1.0, -1.0), (-0.5, 1.0, 0.5))
     columns = (Column("a", False, low=0.0, high=8.0), Column("b", False, low=-4.0, high=0.0))
     check_scaled_input(t, rows, wanted, columns=columns, target=Target("y", (), 0.0, 16.0))
-
-
-@case("7.3.11", "the years feature is divided by 64 and clipped", profile=OWNER)
-def years_scaled(t: Trial) -> None:
-    columns = (*CARD["columns"][:1], Column("on: years", True, source="on", part="years"))
-    dates = ("2000-01-01", "2032-01-01", "1968-01-02", "2096-01-01")
-    parts = np.clip(
-        [(date.fromisoformat(on) - date(2000, 1, 1)).days / 365.25 / 64 for on in dates], -1.0, 1.0
-    )
-    # The 1.0 is the date's presence indicator (SPEC 7.3.1).
-    wanted = [(0.125, part, 1.0, 0.5) for part in parts]
-    check_scaled_input(
-        t,
-        [(RANGE / 8, on, RANGE / 2) for on in dates],
-        wanted,
-        columns=columns,
-        needs=(DERIVED_COLUMNS,),
-    )

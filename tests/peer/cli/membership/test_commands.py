@@ -91,6 +91,8 @@ def test_wrapped_link_is_rejoined(chinwag: Run, daemon: Any, sample: Any) -> Non
 
 
 def test_revoke_requires_confirmation(chinwag: Run, daemon: Any) -> None:
+    preview = {"peer": "ab" * 32, "name": "nas", "dependents": [], "effects": [], "refusal": None}
+    daemon.respond("GET /peers/nas/revocation", preview)
     daemon.respond("POST /revocations", {"peer": "ab" * 32})
     assert chinwag("revoke", "nas").code == 2
     assert chinwag("revoke", "nas", "--yes").code == 0

@@ -774,9 +774,7 @@ def test_two_devices_default_to_open_unless_secagg_is_requested(chinwag: Run, re
     assert (ran.code, "cannot be used with --privacy secure" in ran.err) == (2, True)
 
 
-def test_default_privacy_comes_from_environment_or_config(
-    chinwag, ready, sample, home, monkeypatch
-):
+def test_default_privacy_comes_from_config(chinwag, ready, sample, home):
     members = [
         {"id": name * 64, "name": name, "is_online": True, "is_capable": True, "is_current": True}
         for name in "ab"
@@ -791,10 +789,8 @@ def test_default_privacy_comes_from_environment_or_config(
     config = home / "config.toml"
     config.write_text(config.read_text().replace("[peer]\n", '[peer]\ndefault_privacy = "open"\n'))
     assert (create(), create("--updates", "immediate")) == ("open", "immediate")
-    monkeypatch.setenv("CHINWAG_DEFAULT_PRIVACY", "sums")
+    config.write_text(config.read_text().replace('privacy = "open"', 'privacy = "sums"'))
     assert (create(), create("--privacy", "open")) == ("batched", "open")
-    monkeypatch.setenv("CHINWAG_DEFAULT_PRIVACY", "public")
-    assert "CHINWAG_DEFAULT_PRIVACY is 'public'" in chinwag("task", "new", "x", "--yes").err
 
 
 def test_prompt_asks_only_about_offline_devices(chinwag, ready, sample, monkeypatch):

@@ -92,5 +92,4 @@ def test_proposal_for_the_page_omits_and_offers_rare_classes(tmp_path):
     source = write_table(tmp_path, {"ok": 40, "worn": 5, "leak": 4})
     report = inspect_source(source, "state", {"kinds": {}, "map": {}}, {})
     assert report["card"]["target"]["classes"] == ["ok", "worn"]
-    assert report["private"]["target"]["classes"] == ["ok", "worn"]
     assert report["class_choices"][0] == {"label": "leak", "rows": 4, "is_rare": True}

@@ -44,31 +44,6 @@ def test_only_an_imminent_or_waived_removal_is_awaited():
     assert report(heard, removed).is_removed is False
 
 
-@pytest.mark.parametrize(
-    ("card", "status", "is_removed"),
-    [
-        ({}, {"is_forgotten": True}, True),
-        ({}, {"is_included": False}, False),
-        ({"former_ids": ["cd"]}, {"is_forgotten": True}, False),
-        ({"updates": "per-site"}, {"is_included": False, "contributors": ["b"]}, True),
-        ({"updates": "per-site"}, {"is_included": True, "contributors": ["a"]}, False),
-        ({"updates": "per-site"}, {"is_included": False, "is_forgotten": True}, False),
-        ({"updates": "batched", "epsilon": 1.0}, {"contributors": ["b"]}, False),
-    ],
-)
-def test_older_daemon_gives_a_removal_only_on_evidence(monkeypatch, card, status, is_removed):
-    monkeypatch.setattr(removal, "REMOVAL_WAIT_S", 0.0)
-    found = report({"id": "ab", **status}, card=view_response({"id": "ab", **card}))
-    assert found.is_removed is is_removed
-    assert found.lines == [removal.OLDER_REMOVED if is_removed else removal.OLDER_DAEMON]
-
-
-def test_older_daemon_must_stay_on_until_it_is_heard(monkeypatch):
-    monkeypatch.setattr(removal, "REMOVAL_WAIT_S", 0.0)
-    found = report({"id": "ab", "wait": {"cause": "unheard"}})
-    assert found.lines == [removal.OLDER_DAEMON, CARD.removal, removal.OLDER_UNHEARD]
-
-
 def test_warning_of_sleepers_asks_nothing_on_a_terminal():
     notes = []
     out = SimpleNamespace(is_terminal=True, note=notes.append)

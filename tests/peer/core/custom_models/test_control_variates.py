@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from peer.core import events as ev
-from peer.core.custom_models.task_forms import choose_form
+from peer.web.routes.custom_models import _choose_control_variates
 from protocol.custom_models.messages import CUSTOM
 from protocol.wire import OutOfBounds
 from scenarios.sim.custom_models import Script
@@ -222,22 +222,19 @@ def test_silently_vanished_partner_holds_nobody_up():
 
 
 @pytest.mark.parametrize(
-    ("settings", "outdated", "expected"),
+    ("settings", "expected"),
     [
-        ({"protocol": "gossip"}, [], True),
-        ({"protocol": "gossip"}, ["pi"], False),
-        ({"protocol": "robust"}, [], False),
-        ({"noise_multiplier": 1.0}, [], False),
-        ({"control_variates": False}, [], False),
+        ({"protocol": "gossip"}, True),
+        ({"protocol": "robust"}, False),
+        ({"noise_multiplier": 1.0}, False),
+        ({"control_variates": False}, False),
     ],
 )
-def test_form_of_a_new_task(settings, outdated, expected):
-    assert choose_form(settings, outdated, 4, is_default=True) is expected
+def test_form_of_a_new_task(settings, expected):
+    assert _choose_control_variates(settings, 4, is_default=True) is expected
 
 
-@pytest.mark.parametrize(
-    "settings", [{"bits": 8}, {"control_variates": True}, {"protocol": "gossip", "patience": 3}]
-)
-def test_outdated_member_is_named_when_a_setting_needs_an_upgrade(settings):
-    with pytest.raises(OutOfBounds, match="upgrade Chinwag on pi"):
-        choose_form(settings, ["pi"], 4, is_default=True)
+def test_gossip_stops_early_only_with_control_variates():
+    settings = {"protocol": "gossip", "patience": 3, "control_variates": False}
+    with pytest.raises(OutOfBounds, match="pass control_variates=True"):
+        _choose_control_variates(settings, 4, is_default=True)

@@ -10,9 +10,7 @@ from peer.core import events as ev
 from peer.core.custom_models.checkpoints import Checkpoint
 from peer.core.custom_models.final_merging import can_merge, merge_finals
 from peer.core.custom_models.gossip_replica import GossipRecord, Replica
-from peer.core.custom_models.task_forms import is_unpaced_pair
-from peer.core.extension_router import ExtensionRouter
-from protocol.custom_models.messages import CUSTOM, PACED_GOSSIP, Progress, RoundSummary
+from protocol.custom_models.messages import CUSTOM, Progress, RoundSummary
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import SharedTensor
 from protocol.wire import decode
@@ -176,35 +174,6 @@ def test_default_words_of_gossip(size, allows_exact_parts, bits, exact_parts):
     settings = {"protocol": "gossip"}
     task = draft_custom_task("t", tensors, settings, allows_exact_parts=allows_exact_parts)
     assert (task.training.bits, task.training.exact_parts) == (bits, exact_parts)
-
-
-@pytest.mark.parametrize(
-    ("settings", "has_unpaced_member", "n_members", "expected"),
-    [
-        ({}, True, 2, True),
-        ({}, False, 2, False),
-        ({}, True, 3, False),
-        ({"bits": 8}, True, 2, False),
-    ],
-)
-def test_pair_with_a_released_peer_gets_the_form_that_waits(
-    settings, has_unpaced_member, n_members, expected
-):
-    settings = {"protocol": "gossip", **settings}
-    assert is_unpaced_pair(settings, has_unpaced_member, n_members) is expected
-
-
-@pytest.mark.slow
-def test_peer_without_the_capability_is_neither_sent_an_age_nor_waited_for(monkeypatch):
-    capabilities = ExtensionRouter.capabilities.fget
-    released = property(lambda self: tuple(c for c in capabilities(self) if c != PACED_GOSSIP))
-    monkeypatch.setattr(ExtensionRouter, "capabilities", released)
-    headers = record_exchanges(monkeypatch)
-    scripts = make_scripts([0]) + make_scripts([8], seconds=0.3)
-    run = simulate(scripts, protocol="gossip", rounds=60, seconds=9)
-    assert {header.age for pair in headers for header in pair} == {None}
-    assert count_turns(run, 1) < 30
-    assert get_weight(run) == pytest.approx(4, abs=0.3)
 
 
 def test_record_without_an_age_resumes():

@@ -75,12 +75,6 @@ def test_round_that_stops_early_takes_a_plain_step():
     assert final.state[0, 0] == pytest.approx(2, rel=1e-3)
 
 
-def test_roster_without_the_capability_keeps_the_released_rules(released):
-    final = train([make_script(1)] * 3, optimizer="damped-momentum", rounds=2)
-    assert final.state[0, 0] == pytest.approx(1 + (1 + 0.7 * 1.7), rel=1e-3)
-    assert final.state[0, -1] != pytest.approx(VARIANCES[-1], rel=0.5)
-
-
 def test_smallest_statistics_are_wide_up_to_both_limits():
     def select(*sizes):
         tensors = [SharedTensor(str(k), "F32", (size,), "buffer") for k, size in enumerate(sizes)]

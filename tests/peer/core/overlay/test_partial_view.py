@@ -156,23 +156,13 @@ def test_forgotten_records_are_reported_once() -> None:
     assert seen.take_forgotten() == []
 
 
-def test_sample_contains_only_decodable_records() -> None:
-    seen = view()
-    for k in range(6):
-        seen.add_record(card(k), 0.0)
-        seen.record_activity(known(k), 0.0)
-    assert sorted(seen.sample(known(5), lambda told: told in (card(1), card(2)))) == sorted(
-        [card(1), card(2)]
-    )
-
-
 def test_sample_includes_recipients_own_record() -> None:
     seen = view()
     for k in range(SAMPLE * 3):
         seen.add_record(card(k), 0.0)
         seen.record_activity(known(k), 0.0)
     for k in range(10):
-        told = seen.sample(known(k), lambda card: True)
+        told = seen.sample(known(k))
         assert card(k) in told
         assert len(told) == SAMPLE
 

@@ -113,14 +113,11 @@ def test_revision_keeps_every_device_in_its_cluster():
     assert list_cohorts(world) == [[0, 1, 2], [0, 1, 2], [3, 4, 5], [3, 4, 5]]
 
 
-@pytest.mark.parametrize(
-    ("updates", "name", "reason"),
-    [(None, "n", "format of Chinwag 0.2.0"), ("batched", "n" * 65, "cannot be used")],
-)
-def test_refused_declaration_changes_nothing(updates, name, reason):
-    world, task = start("-", updates)
+def test_refused_declaration_changes_nothing():
+    world, task = start("-")
+    name = "n" * 65
     world.devices[0].feed(ev.ExtensionCommand(NOTICES, "declare", {"task": task, "cluster": name}))
     world.run()
     [refusal] = [facts["reason"] for _, _, kind, facts in world.events if kind == "command.refused"]
-    assert reason in refusal
+    assert "cannot be used" in refusal
     assert world.devices[0].resolve(task) == task

@@ -286,33 +286,6 @@ def test_freshness_returns_once_enough_members_renounce_a_version():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_stored_by_old_version", [False, True])
-def test_history_of_an_older_card_enters_the_ledger(is_stored_by_old_version):
-    world, old, a, _, _, d = start(4, 3, None)
-    for device in world.devices if is_stored_by_old_version else ():
-        device.feed(ev.LeaveTask(old, erase=True))
-        device.disk.values.clear()
-    world.skip_days(1)
-    task = world.create_task(world.devices)
-    world.run()
-    assert (rows(a, task), requests(world, task)) == (60, {"d": "waiver"})
-    approve(world, task, d)
-    assert (rows(a, task), world.exposure.find_leak()) == (80, None)
-
-
-@pytest.mark.slow
-def test_older_card_does_not_count_released_rows_as_fresh():
-    world, _, a, *_ = start(4)
-    old = world.create_task(world.devices[:3], None)
-    world.run()
-    assert a.get_status(old)["peers"] in (None, 1)
-    for device in world.devices[:3]:
-        world.edit(device, add=5)
-    world.run(20)
-    assert world.exposure.find_leak() is None
-
-
-@pytest.mark.slow
 def test_groups_of_a_large_task_keep_separate_ledgers():
     world = Consortium(9)
     for device in world.devices:
@@ -369,19 +342,6 @@ def test_account_is_logged_and_waits_for_the_end_of_a_pause():
     b.feed(ev.ResumeSharing())
     world.run()
     assert a.node.ledger.state.graph.get_stage(b.peer + task) == "approved"
-
-
-def test_card_without_update_policy_reports_its_blocks():
-    world = Consortium(4)
-    a, b, c, d = world.devices
-    task = world.create_task([a, b], None)
-    world.run()
-    assert (block(a, task), a.get_status(task)["state"]) == (("quorum", "ab"), "listening")
-    for device in (c, d):
-        device.feed(ev.AcceptTask(task))
-        world.run()
-    assert (block(a, task), block(d, task)) == (None, ("new-rows", "d"))
-    assert d.get_status(task)["blocked"]["next"] == "chinwag task accept task-0 --at-once"
 
 
 def test_start_tells_a_sleeping_participant_from_an_undecided_device():

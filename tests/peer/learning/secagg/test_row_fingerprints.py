@@ -12,7 +12,6 @@ import pytest
 from peer.learning.encoded_dataset import Rows
 from peer.learning.secagg.row_fingerprints import (
     BITS,
-    count_changed_rows,
     drop_fingerprints,
     fingerprint_rows,
     hash_fingerprints,
@@ -67,24 +66,7 @@ def test_any_change_to_row_changes_fingerprint(what: str) -> None:
         after.y[7] = 1 - after.y[7]
     else:
         after = Rows(after.X, after.y, (), np.where(np.arange(50) == 7, 2.0, 1.0))
-    assert count_changed_rows(fingerprint_rows(before), fingerprint_rows(after)) == 1
-
-
-@pytest.mark.parametrize(
-    ("before", "after", "count"),
-    [
-        ([], [], 0),
-        ([1, 2, 3], [1, 2, 3], 0),
-        ([1, 2], [1, 2, 3, 4], 2),
-        ([1, 2, 3], [], 3),
-        ([1, 1, 1], [1], 2),
-        ([1, 1, 2], [1, 3, 4], 2),
-    ],
-)
-def test_change_count_is_maximum_of_added_and_removed(
-    before: list[int], after: list[int], count: int
-) -> None:
-    assert count_changed_rows(np.array(before, dtype=float), np.array(after, dtype=float)) == count
+    assert len(np.setdiff1d(fingerprint_rows(after), fingerprint_rows(before))) == 1
 
 
 def open_dataset(source: str, privacy: str) -> tuple[dict[str, Any], dict[str, Any]]:
@@ -112,7 +94,7 @@ def test_secagg_task_opens_with_fingerprints_and_origin(tmp_path: Path) -> None:
     arrays, facts = open_dataset(str(here), "sums")
     assert len(arrays["marks"]) == facts["train_rows"] == 17
     theirs, their_facts = open_dataset(str(other), "sums")
-    assert count_changed_rows(arrays["marks"], theirs["marks"]) == 0, "both count as 50"
+    assert np.array_equal(arrays["marks"], theirs["marks"]), "both count as 50"
     assert facts["origin"] != their_facts["origin"]
     assert (
         facts["origin"]

@@ -7,10 +7,7 @@ from peer.core import events as ev
 from peer.core.jobs import TrainSecurely
 from peer.core.release_rule.jobs import CompareRows
 from peer.core.release_rule.ledger_waits import PATIENCE_S
-from peer.core.tasks.participation_status import find_state
-from peer.local_api.response_model import expand_records
 from peer.status.waits import RemedyKind, WaitCause
-from peer.status.wording import Subject, describe_wait
 from protocol.cards.task_drafts import draft_private_task, replace_task
 from protocol.cards.task_notices import NOTICES
 from protocol.cards.tasks import Thresholds
@@ -28,7 +25,6 @@ from tests.peer.core.release_rule.test_unattended_updates import split_update_an
 from tests.peer.core.secagg import test_absent_devices as fleet
 from tests.peer.status import test_advice as advice
 from tests.peer.status.causes.situation_registry import (
-    Situation,
     produces,
     watch_task,
 )
@@ -180,7 +176,7 @@ def join_after_private_training():
 @produces(WaitCause.OTHER_SUMS)
 def split_cohort_with_new_rows_in_one_group():
     world, small, large = form_two_groups()
-    task = world.create_task(small[:3] + large[:3], None)
+    task = world.create_task(small[:3] + large[:3])
     world.run()
     for device in small[3:] + large[3:]:
         device.feed(ev.AcceptTask(task))
@@ -189,46 +185,9 @@ def split_cohort_with_new_rows_in_one_group():
     return watch_task(world, task, small[0], lambda wait: add_rows(world, large))
 
 
-# Tasks in the format of release 0.2.0
-
-
-@produces(WaitCause.FEW_CHANGES)
-def add_one_row_to_legacy_task():
-    world, task, a, *_ = start(3, updates=None)
-    world.edit(a, add=1)
-    return watch_task(world, task, a, lambda wait: add_rows(world, world.devices))
-
-
-@produces(WaitCause.NEXT_SUM)
-def add_rows_to_legacy_task():
-    world, task, a, *_ = start(3, updates=None)
-    add_rows(world, world.devices)
-    return watch_task(world, task, a, poll_s=0.001)
-
-
-@produces(WaitCause.FROZEN)
-def pause_member_of_legacy_task():
-    """Read this wait where it is decided, because the status prefers the wait for a quorum."""
-    world, task, a, _, c = start(3, updates=None)
-    c.feed(ev.PauseSharing())
-
-    def read_status():
-        n_partners = a.node.ledger.context.view.count_present(task)
-        state = find_state(a.node._tasks[task], n_partners, a.now())
-        return expand_records(describe_wait(state.wait, Subject(world.tasks[task].name, task)))
-
-    return Situation(read_status, world.run, lambda wait: c.feed(ev.ResumeSharing()))
-
-
-@produces(WaitCause.FORMAT)
-def reuse_protected_rows_in_legacy_task():
-    world, _, a, *_ = start(3)
+@produces(WaitCause.NO_POLICY)
+def store_task_without_policy():
+    world = Consortium(3)
     task = world.create_task(world.devices, None)
-    versions = [task]
-
-    def create_again(wait):
-        successor = world.create_task(world.devices)
-        a.feed(ev.ExtensionCommand(NOTICES, "close", {"task": task, "successor": successor}))
-        versions.append(successor)
-
-    return Situation(lambda: a.get_status(versions[-1]), world.run, create_again)
+    world.run()
+    return watch_task(world, task, world.devices[0])

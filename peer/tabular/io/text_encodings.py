@@ -1,0 +1,112 @@
+"""The character encoding of a text, which chardet guesses.
+
+The library receives only the distinct cells that are not ASCII, because numbers and repeated names
+say nothing about the language. It can still be wrong about a legacy code page, so the owner is
+shown some of those cells, and can name another encoding.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+from typing import Final
+
+from ...learning.errors import DataError
+
+UTF_8: Final = "utf-8-sig"
+"""The codec of UTF-8, with or without a byte order mark."""
+
+WESTERN: Final = "cp1252"
+
+CANDIDATES: Final = (
+    *("utf-8", UTF_8, "utf-16"),
+    *(WESTERN, "cp1250", "cp1251", "cp1253", "cp1254", "cp1255", "cp1256", "cp1257"),
+    *("cp932", "gb18030", "big5hkscs", "cp949", "cp874"),
+    *("iso8859-2", "koi8-r", "cp850", "cp866", "mac-roman"),
+)
+"""The encodings that spreadsheets write on Windows and on older Unix, DOS and Mac systems. Of 60
+synthetic legacy tables, the library misreads 5 with this list, and 11 without it.
+"""
+
+SAMPLE_BYTES: Final = 64 * 1024
+"""Size of the sample, whose detection takes about 50 ms."""
+
+N_SHOWN_CELLS: Final = 3
+MAX_SHOWN_CHARACTERS: Final = 30
+
+CELL_BOUNDARY: Final = re.compile(rb'[,;\t"\r\n\x00]+')
+"""No candidate but UTF-16 uses these bytes within a character."""
+
+UTF_16_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+
+
+def sample_cells(blocks: Iterable[bytes]) -> tuple[bytes, ...]:
+    """Return the first distinct cells of a text that are not ASCII.
+
+    An unterminated last line may end within a character, so it counts only if all others are
+    ASCII.
+    """
+    cells: dict[bytes, None] = {}
+    size = 0
+    rest = b""
+    for number, block in enumerate(blocks):
+        if number == 0 and block.startswith(UTF_16_MARKS):
+            return (block[:2],)  # Such a text cannot be split into cells, and its mark suffices.
+        end = max(block.rfind(b"\n"), block.rfind(b"\r")) + 1
+        if not end:
+            rest = (rest + block)[:SAMPLE_BYTES]
+            continue
+        lines = rest + block[:end]
+        rest = block[end:]
+        for cell in _list_cells(lines):
+            if cell not in cells and size < SAMPLE_BYTES:
+                cells[cell] = None
+                size += len(cell)
+        if size >= SAMPLE_BYTES:
+            break
+    if cells:
+        return tuple(cells)
+    return tuple(dict.fromkeys(_list_cells(rest)))
+
+
+def _list_cells(text: bytes) -> list[bytes]:
+    if text.isascii():
+        return []
+    return [cell for cell in CELL_BOUNDARY.split(text) if not cell.isascii()]
+
+
+@lru_cache(maxsize=4)
+def guess_encoding(cells: tuple[bytes, ...]) -> str | None:
+    """Return the codec for the result of `sample_cells`, or None if the bytes are no text."""
+    if not cells:
+        return UTF_8  # Every candidate reads ASCII alike.
+    import chardet
+
+    guess = chardet.detect(b" ".join(cells), include_encodings=CANDIDATES, compat_names=False)
+    name = guess["encoding"]
+    return None if name is None else find_codec(name)
+
+
+def find_codec(name: str) -> str:
+    """Return the canonical name of a text encoding. Raises DataError if there is none."""
+    try:
+        codec = codecs.lookup(name).name
+        "".encode(codec)  # This refuses codecs such as base64.
+    except (LookupError, ValueError):
+        raise DataError(
+            f"{name[:40]!r} is not a character encoding.",
+            "write #encoding=cp1252 or #encoding=utf-8",
+        ) from None
+    return UTF_8 if codec == "utf-8" else codec
+
+
+def is_unicode(encoding: str) -> bool:
+    return encoding.startswith("utf-")
+
+
+def quote_cells(cells: Sequence[bytes], encoding: str) -> str:
+    """Return the first cells as an encoding reads them, by which an owner can tell if it fits."""
+    texts = [cell.decode(encoding, "replace").strip() for cell in cells[:N_SHOWN_CELLS]]
+    return ", ".join(repr(text[:MAX_SHOWN_CHARACTERS]) for text in texts)
