@@ -50,7 +50,6 @@ from .scale_check import check_scales, list_measurements
 from .unit_check import UnitReview, check_units
 
 EXACT: Final[Mapping[str, Callable[[Frame, Query, Suppressor], Algorithm[Answer]]]] = {
-    "discover": lambda frame, query, suppressor: discover_levels(frame, suppressor),
     "count": descriptive.count_rows,
     "crosstab": descriptive.count_rows,
     "mean": descriptive.estimate_means,
@@ -112,7 +111,10 @@ def answer_question(
         if card.checks_units:
             names = list_measurements(card, question, frame)
             yield from check_units(frame, names, suppressor, review or UnitReview())
-        answer = yield from _answer_exactly(card, question, frame, devices, suppressor, peer)
+        if question.query.kind == "discover":
+            answer = yield from _discover(frame, suppressor)
+        else:
+            answer = yield from _answer_exactly(card, question, frame, devices, suppressor, peer)
     answer.kind = question.query.kind
     answer.devices = devices
     add_level_notes(answer, build_frame(card, question), question.query)
@@ -168,6 +170,21 @@ def answer_privately(
         )
     if card.person:
         answer.notes.append(f"The rows of each {card.person} together have a weight of 1.")
+    return answer
+
+
+def _discover(frame: Frame, suppressor: Suppressor) -> Algorithm[Answer]:
+    """Count the rows, and find the frequent levels.
+
+    A discovery has no filter, so it runs none of a question's guards. Its test of the row count has
+    a second entry, which is always zero (SPEC 13.6.1).
+    """
+    passes = yield from suppressor.test_threshold([len(frame), 0], allow_zero=[False, True])
+    if not passes[0]:
+        raise StudyError(f"Fewer than {suppressor.min_cell} rows match. Use a wider filter.")
+    [rows] = yield from sum_counts(passes[:1] * len(frame))
+    answer = yield from discover_levels(frame, suppressor)
+    answer.rows = int(rows)
     return answer
 
 
