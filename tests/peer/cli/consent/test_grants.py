@@ -19,6 +19,7 @@ def grant(**more: Any) -> dict[str, Any]:
         "leaves": "54 sums",
         "ends": None,
         "columns": ["temp", "hum"],
+        "is_whole": True,
     }
     return about | {"until": None, "hours": None, "every_s": 0.0, "only": None} | more
 
