@@ -36,7 +36,12 @@ class TableLayout(RequestModel, frozen=True):
 
     @property
     def options(self) -> dict[str, str]:
-        return {"header": self.header, "pivot": self.pivot, "carry": self.carry}
+        return {
+            "header": self.header,
+            "pivot": self.pivot,
+            "carry": self.carry,
+            "encoding": self.encoding,
+        }
 
     @property
     def selector(self) -> str:
