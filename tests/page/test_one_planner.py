@@ -26,8 +26,8 @@ def hub(devices):
 
 
 @pytest.fixture(scope="module")
-def page(windows, hub):
-    return windows(hub.host).page
+def window(windows, hub):
+    return windows(hub.host)
 
 
 def describe_task(hub, name):
@@ -40,12 +40,14 @@ def describe_task(hub, name):
 
 
 @pytest.mark.parametrize("table", TABLES)
-def test_page_creates_the_task_of_a_script(hub, page, table):
+def test_page_creates_the_task_of_a_script(hub, window, table):
+    page = window.page
     source = hub.home.parent / f"{table}.csv"
     target = write_table(table, [source])
     hub.chinwag("init", "--data", str(source), "--target", target)
     page.goto(hub.chinwag("open", "--json").json["url"])
     page.get_by_role("link", name="New task").first.click()
+    window.wait_for_text("What you and the others agree to")
     page.locator("#task-name").fill(table)
     page.get_by_role("button", name="Create and ask the others").click()
     page.locator("#task-name").wait_for(state="detached")
