@@ -348,8 +348,8 @@ def test_two_devices_train_and_resume_after_restart(tmp_path: Path) -> None:
                     == {"no", "yes"}
                 )
                 huge = await post(pi, "/predict/pumps", {"values": {"temp": 10**60}})
-                assert huge["now"] is None
-                assert "cannot be read as a number" in huge["notes"][0]
+                assert huge["now"]["answer"] is None
+                assert "cannot be read as a number" in huge["refusal"]
                 with pytest.raises(ControlError, match="The task pumps has no column 'heat'"):
                     await post(pi, "/predict/pumps", {"values": {"heat": 1}})
                 # After a restart, the exchange count resumes from the last score.

@@ -23,6 +23,7 @@ def test_newcomer_is_told_how_to_retire_its_namesake(
     daemon.respond("GET /status", status)
     daemon.respond("GET /peers", {"peers": new.node.peers(new.now())})
     daemon.respond("POST /reload", {})
+    daemon.respond("POST /name", {})
     monkeypatch.setattr(f"{SETUP}._join_once", lambda *_: {"has_joined": True})
 
     result = chinwag("setup", LINK)
@@ -30,4 +31,4 @@ def test_newcomer_is_told_how_to_retire_its_namesake(
     screen = " ".join((result.out + result.err).split())
     assert ("may count twice" in screen) == is_warned
     assert (f"on a: chinwag revoke {format_short_id(old.peer)}" in screen) == is_warned
-    assert (f"chinwag setup --name {name}-4f7k" in screen) == is_warned
+    assert (f"This device is called {name}-4f7k." in screen) == is_warned

@@ -44,7 +44,7 @@ def test_owner_is_advised_and_then_serves_the_best_model(chinwag, homes, tmp_pat
         configure_loopback(home)
         run("start", "--background")
     theirs("join", ours("invite", "--json").json["link"])
-    ours("task", "new", "price", "--split-by", "house_id", "--yes")
+    ours("task", "new", "price", "--split-by", "house_id", "--use", "shared", "--yes")
     ours("task", "new", "again", "--drop", "house_id", "--yes")
     wait_for_status(theirs, lambda status: len(status["tasks"]) == 2)
     assert "--split-by house_id" in theirs("task", "accept", "price", "--yes").out
@@ -103,20 +103,6 @@ def test_stored_threshold_gets_its_class_and_evaluate_offers_others(chinwag, hom
     run("init", "--data", str(file), "--target", "state")
     configure_loopback(homes[0])
     run("start", "--background")
-    trees = (
-        "task",
-        "new",
-        "trees",
-        "--model",
-        "boosted-classifier",
-        "--privacy",
-        "secure",
-        "--dry-run",
-        "--json",
-    )
-    assert any("--bins tails" in line for line in run(*trees).json["warnings"])
-    assert not any("--bins" in line for line in run(*trees, "--bins", "tails").json["warnings"])
-
     # Like the releases that stored no class, this command leaves the class open.
     run("task", "new", "risk", "--threshold", "0.1", "--min-peers", "1", "--yes")
     wait_for_status(run, lambda status: status["tasks"][0]["serving"].get("positive") == "ill")

@@ -265,7 +265,9 @@ def test_stored_model_serves_every_interface_until_its_rows_are_removed(network,
     table["ill"] = np.where(abs(table.weight - 78) > 8, "yes", "no")
     source = tmp_path / "band.csv"
     table.to_csv(source, index=False)
-    author("task", "new", "band", "--data", source, "--target", "ill", *OPEN, "--yes")
+    author(
+        "task", "new", "band", "--data", source, "--target", "ill", *OPEN, "--use=shared", "--yes"
+    )
     wait_for_task(author, "band", lambda task: "auto_gain" in task)
     [task] = [each for each in author("status", "--json").json["tasks"] if each["name"] == "band"]
     assert task["auto_gain"]["next"].removeprefix("chinwag") in author("status").out
