@@ -14,7 +14,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from ..home.atomic_files import make_private_file, replace_file, sync_file, sync_folder
+from ..home.atomic_files import (
+    make_private_file,
+    replace_file,
+    require_free_space,
+    sync_file,
+    sync_folder,
+)
 
 MAX_APPENDED_BYTES: Final = 2**20
 """Most bytes that are held in memory, and then appended in a single write."""
@@ -46,6 +52,7 @@ class TableUpdate:
     def write(self, data: bytes) -> None:
         self.size_bytes += len(data)
         if self._new is not None:
+            require_free_space(self._table.parent, len(data))
             self._new.write(data)
             return
         old = b"" if self._appended else self._old.read(len(data))
@@ -103,6 +110,7 @@ class TableUpdate:
             raise
 
     def _start_new_file(self) -> BinaryIO:
+        require_free_space(self._table.parent, self._n_equal_bytes + len(self._appended))
         make_private_file(self._temporary)
         self._new = self._temporary.open("wb")
         self._old.seek(0)

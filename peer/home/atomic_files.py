@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import os
 import secrets
+import shutil
 import sys
 import time
 from collections.abc import Iterator
@@ -26,6 +27,18 @@ REPLACE_RETRY_DELAYS_S = (0.01, 0.04, 0.15, 0.3)
 """Waits between attempts to replace an open file on Windows. They outlast a brief read, and are
 short because the caller is blocked.
 """
+
+RESERVE_BYTES = 8 * 2**20
+"""Disk space that no copy takes. It is twice the size at which the database's log is emptied."""
+
+SMALL_FILE_BYTES = 2**16
+"""A file up to this size may use the reserve, so that an owner can still change settings."""
+
+
+def require_free_space(folder: Path, size_bytes: int) -> None:
+    """Raise OSError if writing so many bytes in `folder` would leave less than the reserve."""
+    if shutil.disk_usage(folder).free < size_bytes + RESERVE_BYTES:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(folder))
 
 
 def make_folder(path: Path, mode: int = 0o777) -> None:
@@ -85,8 +98,11 @@ def write_atomic(path: Path, data: bytes | list[bytes | memoryview], mode: int =
     """Replace a file atomically and durably. If writing raises OSError, the old file is intact and
     no temporary file remains.
     """
+    pieces = data if isinstance(data, list) else [data]
     with open_temporary(path, path.parent, mode) as file:
-        for piece in data if isinstance(data, list) else [data]:
+        if (size_bytes := sum(map(len, pieces))) > SMALL_FILE_BYTES:
+            require_free_space(path.parent, size_bytes)
+        for piece in pieces:
             file.write(piece)
         inherit_owner(Path(file.name), path.parent, path)
         flush_file(file)

@@ -25,6 +25,7 @@ from .atomic_files import (
     inherit_owner,
     make_private_folder,
     replace_file,
+    require_free_space,
     sync_file,
     sync_folder,
 )
@@ -93,6 +94,7 @@ class PendingUpload:
             raise TooLarge(self.path.name)
         assert self._file is not None
         try:
+            require_free_space(self._staging, len(chunk))
             self._file.write(chunk)
         except OSError as error:
             raise _storage_error(error) from None

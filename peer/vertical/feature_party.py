@@ -21,6 +21,7 @@ from protocol.wire import WireError
 
 from ..core.vertical.stored_state import VerticalTask
 from ..core.vertical.task_builder import check_width
+from ..home.atomic_files import require_free_space
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.io.file_validation import source_version
 from ..text.formatting import plural
@@ -121,6 +122,7 @@ class Partner(Party):
             case "spool":
                 if number >= require_state(self._multiplier).block_count:
                     raise WireError("there are more blocks than the rows fill")
+                require_free_space(self._spool, len(payload))
                 (self._spool / str(number)).write_bytes(payload)
             case "multiply":
                 return (yield from self._multiply())

@@ -24,7 +24,12 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from ..home.atomic_files import make_private_file, make_private_folder, write_atomic
+from ..home.atomic_files import (
+    make_private_file,
+    make_private_folder,
+    require_free_space,
+    write_atomic,
+)
 from ..learning.errors import DataError
 from ..learning.secagg.compressed_columns import (
     COMPRESSION_LEVEL,
@@ -512,14 +517,18 @@ class SnapshotFolder(SnapshotStore):
         """Store a copy of the files under their new names, and return its id."""
         staging = self._folder / STAGING
         shutil.rmtree(staging, ignore_errors=True)
-        make_private_folder(staging)
-        for name, file in originals.items():
-            make_private_file(staging / name)
-            shutil.copyfile(file, staging / name)
-        _copy_times(originals, staging)
-        snapshot = _hash_snapshot(staging, own)
-        shutil.rmtree(self._folder / snapshot, ignore_errors=True)
-        staging.rename(self._folder / snapshot)
+        require_free_space(self._folder, sum(file.stat().st_size for file in originals.values()))
+        try:
+            make_private_folder(staging)
+            for name, file in originals.items():
+                make_private_file(staging / name)
+                shutil.copyfile(file, staging / name)
+            _copy_times(originals, staging)
+            snapshot = _hash_snapshot(staging, own)
+            shutil.rmtree(self._folder / snapshot, ignore_errors=True)
+            staging.rename(self._folder / snapshot)
+        finally:
+            shutil.rmtree(staging, ignore_errors=True)
         self.copies.add(snapshot)
         return snapshot
 
