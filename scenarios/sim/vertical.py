@@ -224,7 +224,8 @@ class VerticalSimulation:
         """
         for partner in self.partners if terms is not None else ():
             self.command(partner, "accept", terms=terms)
-        self.run(lambda: not self._queue and not self.lead.task.is_training_due)
+        task = self.lead.task
+        self.run(lambda: not self._queue and (not task.is_training_due or task.error is not None))
         return self.lead.status
 
     def predict(self, source: str) -> FinishedRun:

@@ -46,6 +46,12 @@ MAX_TASKS_PER_LEAD: Final = 64
 RETRY_S: Final = 3.0
 """Seconds before interrupted training is resumed, provided that all partners are available."""
 
+FAILURE_RETRY_S: Final = 10.0
+MAX_FAILURE_RETRY_S: Final = 3600.0
+"""The first and the longest pause before training is tried again after a party could not use its
+files. The pause doubles, because only some causes, such as a full disk, pass by themselves.
+"""
+
 TRANSIENT_STATUSES: Final = ("offline", "interrupted", "no-consent", "withheld")
 """Outcomes after which training resumes without the owner's help."""
 
@@ -86,6 +92,7 @@ class VerticalCoordinator(Extension):
         self._states: dict[LinkId, dict[bytes, str]] = {}
         """The consent state of each task, as last received on each link."""
         self._retry_at: dict[bytes, float] = {}
+        self._failure_pauses_s: dict[bytes, float] = {}
 
     # Network events
 
@@ -301,7 +308,11 @@ class VerticalCoordinator(Extension):
                 remedy = outcome.next
                 task.error = (str(message), remedy and str(remedy)) if message else None
                 task.remedy_details = describe_message(remedy)
-            task.is_training_due = False
+            task.is_training_due = run.kind is StartTraining and status == "failed"
+            pause_s = self._failure_pauses_s.pop(task.id, FAILURE_RETRY_S)
+            if task.is_training_due:
+                self._retry_at[task.id] = now + pause_s
+                self._failure_pauses_s[task.id] = min(2 * pause_s, MAX_FAILURE_RETRY_S)
         return self._save(task) if msgspec.msgpack.encode(task) != before else []
 
     def advance(self, now: Seconds) -> list[Action]:
@@ -310,6 +321,10 @@ class VerticalCoordinator(Extension):
         actions = self._runs.advance(now)
         for link in self.links.values():
             actions += self._announce(link, now)
+        for task_id in [each for each in self._failure_pauses_s if not self.tasks[each].error]:
+            # An owner has accepted or extended the task again, which should not wait.
+            del self._failure_pauses_s[task_id]
+            self._retry_at.pop(task_id, None)
         self._retry_at = {task_id: at for task_id, at in self._retry_at.items() if at > now}
         for task in self.tasks.values():
             is_due = (

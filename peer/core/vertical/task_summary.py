@@ -103,7 +103,7 @@ def describe_task(
         advice["why"] = None
     elif progress is not None:
         state = "training"
-    elif task.report.get("batches") and not task.is_training_due:
+    elif task.report.get("batches") and (task.error or not task.is_training_due):
         state = "ready"
     else:
         state = "failed" if task.error else "waiting"

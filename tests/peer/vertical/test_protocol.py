@@ -335,6 +335,18 @@ def test_partner_error_stays_local_and_acceptance_retries(split_table):
     assert simulation.train(OPEN)["state"] == "ready"
 
 
+@pytest.mark.parametrize("party", [0, 1])
+def test_training_resumes_once_a_missing_file_is_back(split_table, party):
+    table = split_table()
+    simulation = table.simulation
+    simulation.propose(table.tables)
+    (table.folder / f"{party}.csv").unlink()
+    assert simulation.train(OPEN)["state"] == "failed"
+    table.write(party)
+    simulation.run(lambda: simulation.lead.status["state"] == "ready", limit_s=60)
+    assert simulation.lead.status["why"] is None
+
+
 @pytest.mark.parametrize("terms", [VerticalTerms(disclose_values=True), VerticalTerms("1000/day")])
 def test_scores_reveal_a_single_column_only_with_both_grants(split_table, terms):
     table = split_table(widths=(0, 1), classes=0)
