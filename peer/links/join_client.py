@@ -46,6 +46,15 @@ ANSWER_S: Final = 10.0
 of milliseconds.
 """
 
+PATIENCE_S: Final = 30.0
+RETRY_PAUSE_S: Final = 0.5
+"""Seconds for which an interrupted request is repeated, and the pause between two attempts."""
+
+MAX_HANG_UPS: Final = 2
+"""The hang-ups that count as interruptions. An inviter without an open invite hangs up too."""
+
+PASSING_CLOSE_CODES: Final = (CloseCode.TIMEOUT, CloseCode.LIMIT, CloseCode.SHUTDOWN)
+
 READ_BYTES: Final = 16 * 1024
 """Bytes per socket read. JOINED has about 2 KiB."""
 
@@ -206,7 +215,31 @@ async def _try_endpoints(
     connect_relay: RelayConnector | None,
     locator: Locator | None,
 ) -> Identity:
+    """Ask the inviter for membership, and repeat that while its link comes and goes.
+
+    Every attempt has the same key, so the inviter answers a repeated request without using up the
+    invite again. Raises ControlError.
+    """
     attempt = _JoinAttempt(invite, make_joiner, wall)
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            return await _try_once(invite, attempt, brokers, connect_relay, locator)
+        except ControlError as error:
+            is_interrupted = error.exit == Exit.UNREACHABLE and attempt.has_reached_inviter
+            if not is_interrupted or time.monotonic() > deadline:
+                raise
+        await asyncio.sleep(RETRY_PAUSE_S)
+
+
+async def _try_once(
+    invite: Invite,
+    attempt: _JoinAttempt,
+    brokers: Sequence[BrokerSettings],
+    connect_relay: RelayConnector | None,
+    locator: Locator | None,
+) -> Identity:
+    attempt.broker_urls.clear()
     if locator is None:
         known = [parse_address(text) for text in invite.addresses]
     else:
@@ -237,8 +270,10 @@ class _JoinAttempt:
         self, invite: Invite, make_joiner: JoinerFactory, wall: Callable[[], float]
     ) -> None:
         self._inviter = PeerId(invite.inviter)
-        self._make_joiner = make_joiner
+        self._create_joiner = make_joiner
         self._wall = wall
+        self._n_hang_ups = 0
+        self.has_reached_inviter = False
         self.failures: dict[str, str] = {}
         """The reason for each failure, by address or broker URL."""
         self.broker_urls: list[str] = []
@@ -263,6 +298,11 @@ class _JoinAttempt:
             if identity is not None:
                 return identity
         return None
+
+    def _make_joiner(self, listener: bytes) -> Joiner:
+        joiner = self._create_joiner(listener)
+        self.has_reached_inviter |= joiner.is_inviter
+        return joiner
 
     async def _join_at_address(self, dial: Awaitable[UnauthenticatedLink]) -> Joiner:
         link = await dial
@@ -290,7 +330,9 @@ class _JoinAttempt:
             return None
         if joiner.identity is not None:
             return joiner.identity
-        if joiner.is_inviter:
+        self._n_hang_ups += joiner.has_lost_connection
+        may_pass = joiner.has_lost_connection and self._n_hang_ups <= MAX_HANG_UPS
+        if joiner.is_inviter and not may_pass and joiner.code not in PASSING_CLOSE_CODES:
             raise _build_refusal_error(joiner)
         self.failures[endpoint] = str(joiner.error)
         return None

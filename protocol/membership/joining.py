@@ -201,6 +201,8 @@ class Joiner:
         """
         self.is_inviter = False
         """True if the remote device is the inviter named in the link."""
+        self.has_lost_connection = False
+        """True if the connection ended without an answer."""
         self._invite = invite
         self._key, self._authority_key = key_from_seed(key_seed), key_from_seed(authority_seed)
         self._join = Join(
@@ -243,6 +245,7 @@ class Joiner:
         disconnected.
         """
         if self.identity is None and self.error is None:
+            self.has_lost_connection = True
             self._fail(
                 "the inviter hung up; most likely the invite was used already or has expired, so ask for a new one"
             )

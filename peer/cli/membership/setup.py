@@ -55,11 +55,15 @@ from .setup_questions import (
 if TYPE_CHECKING:
     from protocol.membership.joining import Invite
 
+    from ...web.routes.devices import Joined
     from ...web.routes.invites import Invited
 
 
 DEFAULT_TTL_S: Final = 86_400
 """Default lifetime of the invite in seconds, which leaves a day to visit the devices."""
+
+UNREACHABLE_PATIENCE_S: Final = 30.0
+"""Seconds for which an inviter may be out of reach, because a fleet often starts all at once."""
 
 FIRST_READING_TIMEOUT_S: Final = 600.0
 """Seconds to wait for a new feed's first reading. This is twice the default reporting period of a
@@ -375,6 +379,18 @@ def _wait_for_first_reading(out: CommandOutput, name: str) -> None:
             time.sleep(0.2)
 
 
+def _join_patiently(control: Control, request: dict[str, Any]) -> Joined:
+    """Join a network, and wait a while for an inviter that cannot be reached yet."""
+    deadline = time.monotonic() + UNREACHABLE_PATIENCE_S
+    while True:
+        try:
+            return routes.JOIN.call(control, body=request)
+        except ControlError as error:
+            if error.exit != Exit.UNREACHABLE or time.monotonic() > deadline:
+                raise
+        time.sleep(1.0)
+
+
 def _join_once(
     out: CommandOutput, control: Control, link: str, invite: Invite, at: tuple[str, ...]
 ) -> dict[str, Any]:
@@ -399,7 +415,7 @@ def _join_once(
         return {"has_joined": False}
     request = {"link": link, "at": at} if at else {"link": link}
     with out.busy("joining …"):
-        answer = routes.JOIN.call(control, body=request)
+        answer = _join_patiently(control, request)
     save_static_addresses(home, invite.addresses)
     return unwrap_response(answer) | {
         "has_joined": True,

@@ -14,7 +14,7 @@ import pytest
 
 from peer.core.events import Connected, Disconnected, Event, LinkId, Received
 from peer.home.mqtt_settings import parse_broker_url
-from peer.links.join_client import join, parse_inviter_addresses
+from peer.links.join_client import MAX_HANG_UPS, join, parse_inviter_addresses
 from peer.links.transport import Transport
 from peer.links.transport_backends import connect
 from peer.text.clock_sync_advice import clock_sync_command
@@ -130,6 +130,35 @@ def test_invite_link_is_single_use() -> None:
         await inviter.transport.close()
 
     run(work)
+
+
+@pytest.mark.parametrize("n_losses", [1, MAX_HANG_UPS + 1])
+def test_interrupted_request_is_repeated_with_the_same_key(n_losses, monkeypatch):
+    monkeypatch.setattr("peer.links.join_client.RETRY_PAUSE_S", 0.0)
+    keys = []
+
+    class FlakyInviter(Inviter):
+        def _admit(self, link, request):
+            keys.append(request.key)
+            if len(keys) <= n_losses:
+                self.transport.disconnect(link)
+            else:
+                super()._admit(link, request)
+
+    async def work():
+        inviter = FlakyInviter()
+        link = make_invite_link(await inviter.open())
+        if n_losses > MAX_HANG_UPS:
+            with pytest.raises(ControlError, match="hung up"):
+                await join(link, "pi")
+        else:
+            await join(link, "pi")
+            assert inviter.names == ["pi"]
+        await inviter.transport.close()
+
+    run(work)
+    assert len(keys) == min(n_losses, MAX_HANG_UPS) + 1
+    assert len(set(keys)) == 1
 
 
 def test_delegated_inviter_can_admit_members() -> None:
