@@ -87,6 +87,14 @@ curve evenly.
 SAMPLE_EVERY_S: Final = 1.0
 """Virtual seconds between points of the learning curve, equal to four exchanges."""
 
+LEVEL_SAMPLES: Final = 3
+LEVEL_TOLERANCE: Final = 0.0005
+AGREEMENT_TOLERANCE: Final = 0.005
+"""Gossip has converged once the mean score has moved less than `LEVEL_TOLERANCE` over so many
+samples, and the worst peer is this close to it. Twice the first tolerance lost half a point on a
+plateau of a skewed partition.
+"""
+
 SAMPLE_EVERY_EXCHANGES: Final = 4
 """Exchanges between points of the learning curve of a user-supplied model."""
 
@@ -244,7 +252,7 @@ class LocalNetwork:
         run = _FitSimulation(world, self.seed, on_progress, criteria.exchanges)
         warning = None
         try:
-            run.run()
+            run.play()
             if not run.is_finished:
                 warning = f"The simulated peers were not done after {criteria.timeout_s:g} virtual seconds; the model may be incomplete."
         except KeyboardInterrupt:
@@ -427,7 +435,10 @@ for _network in (LocalNetwork, SiteNetwork):
 
 
 class _FitSimulation(Simulation):
-    """A simulation that reports progress and stops once every peer meets the stopping criteria."""
+    """A simulation that reports progress and stops once every peer meets the stopping criteria.
+
+    It checks no invariant and trains no local baseline, because `fit` returns neither.
+    """
 
     def __init__(
         self, world: World, seed: int, on_progress: ProgressCallback, exchanges: int | None
@@ -436,6 +447,8 @@ class _FitSimulation(Simulation):
         self._on_progress, self._target_exchanges = on_progress, exchanges
         self.is_finished = False
         self.history: list[HistoryPoint] = []
+        for host in self.hosts:
+            host.trainer.reports_baseline = False
 
     def build_result(self, warning: str | None) -> TrainingResult:
         """Build the training result of the first peer. Raises NetworkUnavailable if it has no
@@ -460,29 +473,43 @@ class _FitSimulation(Simulation):
     def _is_over(self) -> bool:
         return self.is_finished
 
+    def _observe_transaction(self, host: int, records: tuple[Any, ...]) -> None:
+        """Check nothing."""
+
     def _sample(self) -> None:
-        super()._sample()
         if self.task.epsilon is not None and (node := self.hosts[0].node) is not None:
             for status in node.status(self.hosts[0].now())["tasks"]:
                 if status["blocked"] and status["blocked"]["cause"] == "budget":
                     raise ValueError(status["why"])
-        latest = self._samples[-len(self.hosts) :]
-        scores = [s.score for s in latest if s.score is not None]
-        point = HistoryPoint(
-            seconds=latest[0].at, exchanges=latest[0].exchanges, score=latest[0].score
-        )
+        now = self.queue.now
+        latest = [self._measure(host)[0] for host in self.hosts]
+        scores = [score for score in latest if score is not None]
+        point = HistoryPoint(seconds=now, exchanges=self.exchanges[0], score=latest[0])
         if scores:
             point |= {"mean": fmean(scores), "worst": min(scores)}
-        if not self.history or self.history[-1]["seconds"] < latest[0].at:
+        if not self.history or self.history[-1]["seconds"] < now:
             self.history.append(point)
         score = f", score {point['mean']:.3f}" if scores else ""
         self._on_progress(
-            f"{len(self.hosts)} simulated peers: {latest[0].exchanges} exchanges{score}"
+            f"{len(self.hosts)} simulated peers: {self.exchanges[0]} exchanges{score}"
         )
         unfinished = [host for host in self.hosts if not self._meets_criteria(host.number)]
-        self.is_finished = not unfinished
+        self.is_finished = not unfinished or self._has_converged()
         for host in unfinished:
             host.keep_training(self.task_id)  # The caller may want more than convergence needs.
+
+    def _has_converged(self) -> bool:
+        """Return True if gossiped weights agree and no longer improve, unless the caller has asked
+        for a number of exchanges.
+        """
+        if self._target_exchanges or "weights" not in self.task.parts or self.task.has_private_sums:
+            return False
+        points = [point for point in self.history[-LEVEL_SAMPLES:] if "mean" in point]
+        if len(points) < LEVEL_SAMPLES:
+            return False
+        means = [point["mean"] for point in points]
+        is_level = max(means) - min(means) < LEVEL_TOLERANCE
+        return is_level and points[-1]["mean"] - points[-1]["worst"] < AGREEMENT_TOLERANCE
 
     def _meets_criteria(self, peer: int) -> bool:
         """Return True if a peer has completed the requested exchanges or its statistics have

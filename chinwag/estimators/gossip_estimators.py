@@ -100,7 +100,7 @@ class GossipClassifier(ClassifierMixin, _SupervisedEstimator):
         A task name, `Network.task(...)` or `Network.local(k)`. None fits locally.
     exchanges : int, optional
         Stop after this many exchanges (of weights, for gradient-trained models). The default is
-        convergence, or 80 weight exchanges.
+        convergence, or at most 80 weight exchanges.
     timeout_s : float
         Maximum time to wait, in seconds.
     allow_search : bool

@@ -22,7 +22,6 @@ import numpy as np
 from peer.core.events import TaskId
 from peer.core.persisted_records import HoldState, KeepResult, KeepShown
 from peer.core.secagg.statistics import GROUP_TOTAL_PREFIX, SecureStatistics
-from peer.learning.local_statistics import compute_statistics
 from peer.learning.stats.standardization import convert_to_common_units
 from peer.learning.stats.sufficient_statistics import MOMENTS, has_several_peers
 from protocol.exchange import Epoch
@@ -164,7 +163,8 @@ class SecAggChecker:
         session = self._exposure.find_session(self._task, epoch)
         assert session is not None
         inputs: Sequence[Arrays] = [
-            compute_statistics(self._card, rows) for rows in session.rows.values()
+            self._hosts[member].trainer.get_statistics(rows)
+            for member, rows in session.rows.items()
         ]
         if self._card.may_have_groups:
             inputs = convert_to_common_units(self._card, inputs)

@@ -134,13 +134,7 @@ class Simulation:
         """Run the simulation to completion. Invariant violations are reported in the outcome rather
         than raised.
         """
-        for host, plan in zip(self.hosts, self.world.peers, strict=True):
-            self.queue.at(plan.joins_at, self.start, (host,))
-        self.faults.plan(self.world.faults)
-        if self.world.sample_every_s > 0.0:
-            self.queue.at(self.world.sample_every_s, self._sample_periodically)
-        self.queue.run(self.world.seconds, self._is_over)
-        self._sample()
+        self.play()
         self.invariants.finish()
         peers = [
             {
@@ -165,6 +159,16 @@ class Simulation:
             tuple(self._coverage),
             measurements=self._measurements,
         )
+
+    def play(self) -> None:
+        """Process the events until the simulation is over, and take a last sample."""
+        for host, plan in zip(self.hosts, self.world.peers, strict=True):
+            self.queue.at(plan.joins_at, self.start, (host,))
+        self.faults.plan(self.world.faults)
+        if self.world.sample_every_s > 0.0:
+            self.queue.at(self.world.sample_every_s, self._sample_periodically)
+        self.queue.run(self.world.seconds, self._is_over)
+        self._sample()
 
     def start(self, host: SimulatedHost) -> None:
         """Boot a simulated device, make it join the learning task and start its peer discovery. Do

@@ -72,6 +72,9 @@ class SimulatedTrainer:
         """Every version of the rows that was opened. A snapshot's source is an index into this
         list.
         """
+        self.reports_baseline = True
+        """False if nobody reads the score of the local model, which then need not be trained."""
+        self._statistics: tuple[Rows, Arrays] | None = None
         self._variants: ModelVariants | None = None
         self._every_s = score_every_s
         self._runs: dict[bytes, AlgorithmRuns[JobOutput]] = {}
@@ -132,6 +135,14 @@ class SimulatedTrainer:
         rows = self.sources[int(self.snapshots.views[view].snapshot)] if view else self.rows
         assert rows is not None
         return rows
+
+    def get_statistics(self, rows: Rows) -> Arrays:
+        """Return the statistics of this peer's rows. The last ones are cached, because those of
+        trees are a whole ensemble.
+        """
+        if self._statistics is None or self._statistics[0] is not rows:
+            self._statistics = rows, compute_statistics(self.task, rows)
+        return self._statistics[1]
 
     def take_snapshot(self, scope: bytes, task: Task) -> str:
         """Save a snapshot of the current training rows and return its id. `scope` is the id of the
@@ -217,15 +228,17 @@ class SimulatedTrainer:
         if self.rows is None or not len(self.rows):
             return None
         if self._alone is None or self._alone[0] is not self.rows:
-            score = TaskDataset(self.task, self.rows, self.test).score_baseline()
+            dataset = TaskDataset(self.task, self.rows, self.test)
+            score = dataset.score_baseline(self.get_statistics(self.rows))
             if self.task.forecast is not None:
                 score = fit_pooled(self.task, [self.rows]).score(self.test)
             self._alone = self.rows, None if score is None else round(score, 9)
         return self._alone[1]
 
     def _open(self, request: Train, rows: TaskDataset) -> Trained:
-        alone = self.score_local_baseline()
-        arrays = rows.initial_arrays(with_fingerprints=self.fingerprints_every_task)
+        alone = self.score_local_baseline() if self.reports_baseline else None
+        statistics = self.get_statistics(rows.train)
+        arrays = rows.initial_arrays(statistics, with_fingerprints=self.fingerprints_every_task)
         shared = drop_row_fingerprints(arrays)
         own = self.distort(
             {name: array for name, array in shared.items() if not name.startswith("alone/")}, None
