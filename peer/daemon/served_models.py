@@ -24,6 +24,7 @@ from ..core.jobs import JobFailed, RowsOpened
 from ..core.model_jobs import Serving
 from ..home.config import TaskTable
 from ..home.served_files import (
+    FINAL_ROWS,
     Basis,
     RowsVersion,
     ServedFile,
@@ -64,6 +65,7 @@ class ServingInputs(NamedTuple):
     final_round: int | None = None
     is_training: bool = False
     version: int | None = None
+    has_ended: bool = False
 
 
 class _Read(NamedTuple):
@@ -82,6 +84,7 @@ class _TaskState:
         self.next_renewal = -math.inf
         self.has_failed = False
         self.is_interim = False
+        self.is_final = False
         self.run = 0
         self.final_round: int | None = None
         self._arrays: Arrays = {}
@@ -98,7 +101,8 @@ class _TaskState:
 class ServedModels:
     """Keeps each task's stored model up to date.
 
-    `get_inputs` returns None for a task that has no model to store.
+    `get_inputs` returns None for a task that has no model to store. `is_trainer_taken` says whether
+    a renewal for a task would wait for the work of another.
     """
 
     def __init__(
@@ -107,7 +111,9 @@ class ServedModels:
         get_inputs: Callable[[TaskId], ServingInputs | None],
         run_job: Callable[[Train], Awaitable[Trained]],
         clock: Callable[[], float] = time.monotonic,
+        is_trainer_taken: Callable[[TaskId], bool] = lambda task: False,
     ) -> None:
+        self._is_trainer_taken = is_trainer_taken
         self._home = home
         self._get_inputs = get_inputs
         self._run_job = run_job
@@ -149,6 +155,8 @@ class ServedModels:
         training are skipped.
         """
         state = self._get_state(task)
+        if is_asked and self._is_trainer_taken(task) and (index := await self._find_usable(task)):
+            return index
         async with state.lock:
             inputs = self._get_inputs(task)
             if inputs is None:
@@ -163,10 +171,29 @@ class ServedModels:
                 )
                 await self._renew(state, Train(task, job, inputs.arrays))
                 state.is_interim = inputs.is_training
+                state.is_final = job.is_final
                 state.run = inputs.run
                 state.final_round = inputs.final_round
             index = state.file.read_index()
         if index is None or not index.basis.has_settings_of(job.basis):
+            return None
+        return index
+
+    async def _find_usable(self, task: TaskId) -> ServedIndex | None:
+        """Return the index of a stored model that may answer until its renewal gets its turn.
+
+        It must follow the owner's settings, and must not hold rows that have been withdrawn.
+        """
+        state = self._get_state(task)
+        inputs = self._get_inputs(task)
+        index = state.file.read_index()
+        if inputs is None or index is None:
+            return None
+        job = await asyncio.to_thread(_plan_renewal, state, inputs)
+        is_withdrawn = (
+            job.basis.rows.size_bytes < index.basis.rows.size_bytes or inputs.run != state.run
+        )
+        if is_withdrawn or inputs.is_media or not index.basis.has_settings_of(job.basis):
             return None
         return index
 
@@ -200,6 +227,8 @@ class ServedModels:
             return False
         if index is None or not index.basis.has_settings_of(job.basis):
             return True
+        if job.is_final and not state.is_final and not state.file.has_arrays(FINAL_ROWS):
+            return True
         follows_read = job.settings is None or job.problem is not None
         if follows_read and bool(index.problem) != bool(job.problem):
             return True
@@ -231,13 +260,17 @@ def _plan_renewal(state: _TaskState, inputs: ServingInputs) -> RenewModel:
     serving = Serving(**inputs.table.serving)
     digest = serving.add_rules_version(state.hash_model(inputs.arrays))
     basis = Basis(serving, rows, digest, inputs.version)
+    is_final = inputs.has_ended and serving.use != "shared"
     if state.read is not None and state.read.rows != rows and not inputs.is_learning:
         state.read = None  # The trainer's rows are outdated, and nothing will replace them.
+    if is_final and state.file.has_arrays(FINAL_ROWS):
+        state.read = None  # A restarted trainer has read the newer rows too.
     read = state.read
     if read is None or read.rows.settings != rows.settings:
-        return RenewModel(inputs.card, basis, inputs.settings)
+        return RenewModel(inputs.card, basis, inputs.settings, is_final=is_final)
     basis = msgspec.structs.replace(basis, rows=read.rows)
-    return RenewModel(inputs.card, basis, None if read.is_loaded else inputs.settings, read.problem)
+    settings = None if read.is_loaded else inputs.settings
+    return RenewModel(inputs.card, basis, settings, read.problem, is_final=is_final)
 
 
 def _is_still_valid(index: ServedIndex | None, inputs: ServingInputs | None) -> bool:

@@ -192,11 +192,35 @@ class Trainer:
         """The arrays of those reads that have a view. They spare fitting the local model again."""
         self._loaded_tasks: set[TaskId] = set()
         self._is_closed = False
+        self._pending: list[TaskId] = []
+        """The task of each job that is running or waiting, other than queries of stored models."""
+        self._create_spare = partial(Trainer, limit_s, home=home, memory_mb=memory_mb)
+        self._spare: Trainer | None = None
+        """A second worker, which answers from stored models while this one is busy."""
+
+    def is_taken(self, task: TaskId) -> bool:
+        """Return True if a job of this task would wait for one of another task."""
+        return any(other != task for other in self._pending)
 
     async def run(self, request: Train) -> Trained:
         """Run a job in the worker process after all earlier jobs, and return its result. A failure
         is returned rather than raised.
+
+        A query that needs only a stored model waits for no other kind of job.
         """
+        is_stored = isinstance(request.job, UseModel) and request.job.is_stored
+        if is_stored and self._pending and not self._is_closed:
+            self._spare = self._spare or self._create_spare()
+            return await self._spare.run(request)
+        if is_stored:
+            return await self._run_in_turn(request)
+        self._pending.append(request.task)
+        try:
+            return await self._run_in_turn(request)
+        finally:
+            self._pending.remove(request.task)
+
+    async def _run_in_turn(self, request: Train) -> Trained:
         response = await self._run_with_retry(request)
         result = response.result
         is_stateful = isinstance(result, NextStep) or isinstance(request.job, VerticalJob)
@@ -262,6 +286,8 @@ class Trainer:
     async def close(self) -> None:
         """Stop the worker. Unfinished jobs return an error."""
         self._is_closed = True
+        if self._spare is not None:
+            await self._spare.close()
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         if self._lock.locked() and self._process is not None:

@@ -114,7 +114,12 @@ class TrainerJobs:
         self.forecasts = ForecastCache(
             self._get_forecast_inputs, self.trainer.run, self._watch.observe
         )
-        self.served = ServedModels(home.path, self._get_serving_inputs, self.trainer.run)
+        self.served = ServedModels(
+            home.path,
+            self._get_serving_inputs,
+            self.trainer.run,
+            is_trainer_taken=self.trainer.is_taken,
+        )
         self._newest_predictions = NewestPredictions(
             self.trainer.run, self._watch.observe, self.served.get_file
         )
@@ -320,11 +325,12 @@ class TrainerJobs:
         settings = self._build_settings(task_id, table)
         is_media = find_embedding(task) is not None
         participation = self._node.participations[task_id]
-        is_learning = participation.sharing.is_allowed and not participation.sharing.has_ended(
-            self._clock.now()
-        )
+        has_ended = participation.sharing.has_ended(self._clock.now())
+        is_learning = participation.sharing.is_allowed and not has_ended
         card = self._node.card(task_id)
-        inputs = ServingInputs(card, table, settings, arrays, is_media, is_learning)
+        inputs = ServingInputs(
+            card, table, settings, arrays, is_media, is_learning, has_ended=has_ended
+        )
         weights = participation.gossip_weights
         if weights is None or weights.result is None:
             return inputs

@@ -10,15 +10,17 @@ The file can always be made again from the store and the rows, so a damaged one 
 from __future__ import annotations
 
 import hashlib
+import io
 import json
-from collections.abc import Callable
+import zipfile
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 import numpy as np
 
-from protocol.tensors import Arrays
+from protocol.tensors import Array, Arrays
 
 from ..core.events import TaskId
 from ..core.model_jobs import Serving
@@ -31,6 +33,9 @@ FOLDER: Final = "served"
 
 INDEX: Final = "chinwag.index.1"
 """Key of the index in a file's metadata. A release with another layout must use another key."""
+
+FINAL_ROWS: Final = "rows"
+"""The suffix of the file that identifies the training rows with which a task ended."""
 
 BLANK_CHECKSUM: Final = "?" * 64
 """The text that takes the checksum's place while the file is hashed."""
@@ -150,16 +155,40 @@ class ServedFile:
         make_private_folder(self.path.parent)
         write_atomic(self.path, content.replace(BLANK_CHECKSUM.encode(), checksum.encode(), 1))
 
+    def has_arrays(self, suffix: str) -> bool:
+        return self._locate(suffix).exists()
+
+    def read_arrays(self, suffix: str) -> dict[str, Array]:
+        """Return the arrays that are stored beside the model, or none if they are damaged."""
+        try:
+            with np.load(io.BytesIO(self._locate(suffix).read_bytes())) as archive:
+                return dict(archive)
+        except (OSError, ValueError, EOFError, zipfile.BadZipFile):
+            return {}
+
+    def write_arrays(self, suffix: str, arrays: Mapping[str, Any]) -> None:
+        """Store private arrays beside the model, until that is deleted. Raises OSError."""
+        content = io.BytesIO()
+        np.savez(content, **arrays)
+        make_private_folder(self.path.parent)
+        write_atomic(self._locate(suffix), content.getvalue())
+
+    def delete_arrays(self, suffix: str) -> None:
+        self._locate(suffix).unlink(missing_ok=True)
+
+    def _locate(self, suffix: str) -> Path:
+        return self.path.with_name(f"{self.path.name}.{suffix}")
+
     def delete(self) -> None:
-        """Delete the file, and any temporary copy that a crash has left."""
+        """Delete the file, the arrays beside it, and any temporary copy that a crash has left."""
         for path in self.path.parent.glob(f"{self.path.name}*"):
             path.unlink(missing_ok=True)
 
 
 def list_served_tasks(home: Path) -> list[TaskId]:
-    """Return the tasks that have a stored model."""
-    paths = Path(home, FOLDER).glob("[0-9a-f]" * 64 + ".safetensors")
-    return [TaskId(bytes.fromhex(path.stem)) for path in paths]
+    """Return the tasks that have a stored model, or arrays beside one."""
+    paths = Path(home, FOLDER).glob("[0-9a-f]" * 64 + ".safetensors*")
+    return list({TaskId(bytes.fromhex(path.name[:64])) for path in paths})
 
 
 def delete_served_files(home: Path, is_selected: Callable[[str], bool]) -> None:

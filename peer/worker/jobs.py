@@ -9,6 +9,7 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -38,6 +39,7 @@ from ..core.jobs import (
 )
 from ..core.model_jobs import PredictNewest, UseModel
 from ..core.tasks.model_history import can_keep_models
+from ..drafting.model_choice import NEURAL_NETWORKS
 from ..home.moved_files import suggest_relocation
 from ..home.served_files import Basis, ServedFile, ServedIndex
 from ..learning.embeddings import find_embedding
@@ -86,8 +88,10 @@ from .dataset_registration import (
 from .dataset_split import DatasetSplit, load_split
 from .extension_jobs import run_extension_job
 from .file_inspection import preview_rows, profile_file
+from .final_rows import select_final_rows, store_final_rows
 from .free_memory import release_free_memory
 from .last_reads import OpenedRows, get_last_reads
+from .local_networks import obtain_local_network
 from .model_evidence import examine_file
 from .multi_model_status import evaluate_submodels, score_submodels
 from .prediction import RowPredictor
@@ -200,12 +204,19 @@ class TaskDataset:
         weights = fit_local_baseline(task, self.train, self._get_local_statistics(own))
         return {f"local-weights/{name}": array for name, array in weights.items()}
 
-    def fit_baselines(self, own: Arrays) -> Mapping[int, Model | None]:
+    def fit_baselines(
+        self, own: Arrays, file: ServedFile | None = None
+    ) -> Mapping[int, Model | None]:
         """Fit a baseline for each target that this device has labels for, keyed by the target's
-        index.
+        index. The network of an open task is kept beside the served model's `file`.
         """
         if not self.train:
             return {}
+        is_network = self.task.model in NEURAL_NETWORKS.values()
+        if file is not None and is_network and not self.task.has_private_sums:
+            statistics = self._get_local_statistics(own)
+            weights = obtain_local_network(file, self.task, self.train, statistics)
+            return {0: fit(self.task, statistics, weights)}
         if self.task.extra_targets:
             return select_models(self.task, self._get_local_statistics(own), None)
         return {0: self.fit_baseline(own)}
@@ -445,7 +456,8 @@ class JobRunner:
             )
         dataset = TaskDataset(task, split.train, split.test if len(split.test) else split.train)
         arrays = self._fit_locally(dataset, opened, job, earlier_arrays)
-        baselines = dataset.fit_baselines(arrays)
+        file = None if self._home is None else ServedFile(self._home, task_id)
+        baselines = dataset.fit_baselines(arrays, file)
         scored = select_target(task, dataset.test)
         baseline = baselines.get(0) if scored else None
         alone, detail = (None, None) if baseline is None else _score_rows(baseline, scored)
@@ -581,11 +593,14 @@ def renew_model(
     gain = None
     report = None
     try:
-        predictor = predictor or _read_predictor(home, task, job.settings)
+        predictor = predictor or _read_predictor(home, file, task, job.settings)
     except DataError as error:
         problem = error.sentence
         served = _serve_without_rows(file, task, job.basis, arrays)
     else:
+        if job.is_final and predictor.train:
+            with suppress(OSError):  # The next renewal tries again.
+                store_final_rows(file, predictor.train)
         shared = fit_shared_models(predictor, arrays)
         served = predictor.serve(shared, job.basis.serving)
         before = file.read_index()
@@ -621,12 +636,15 @@ def fit_shared_models(predictor: RowPredictor, arrays: Arrays) -> Mapping[int, M
     return predictor.fit_models(statistics, weights)
 
 
-def _read_predictor(home: Path | str, task: Task, settings: ReadSettings | None) -> RowPredictor:
+def _read_predictor(
+    home: Path | str, file: ServedFile, task: Task, settings: ReadSettings | None
+) -> RowPredictor:
     """Create a task's predictor from its file, without a snapshot. Raises DataError."""
     if settings is None or not settings["source"]:
         return RowPredictor(task)
     split = load_split(task, {**settings, "source": restore_header(home, settings["source"])})
-    baselines = TaskDataset(task, split.train, split.test).fit_baselines({})
+    split = select_final_rows(file, split)
+    baselines = TaskDataset(task, split.train, split.test).fit_baselines({}, file)
     return _create_predictor(task, split, baselines)
 
 

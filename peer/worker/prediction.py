@@ -68,7 +68,7 @@ class RowPredictor:
         servers: Mapping[int, ModelServer] | None = None,
     ) -> None:
         self.task = task
-        self._train = train
+        self.train = train
         self._local_rows = train.X if train else None
         self._baselines = baselines or {}
         self._servers = servers or {}
@@ -89,9 +89,9 @@ class RowPredictor:
         inputs = statistics, weights or {}
         if not all(map(are_arrays_equal, self._model_inputs, inputs)):
             if self.task.extra_targets:
-                self._shared = select_models(self.task, statistics, self._train)
+                self._shared = select_models(self.task, statistics, self.train)
             else:
-                self._shared = {0: fit(self.task, statistics, weights, self._train)}
+                self._shared = {0: fit(self.task, statistics, weights, self.train)}
             self._model_inputs = inputs
             for server in self._servers.values():
                 server.model_arrays = inputs
@@ -129,10 +129,10 @@ class RowPredictor:
         """The conventions of the file, with the values of the training rows alone. The file may
         hold error codes in rows that the model has not learned from.
         """
-        if self._train is None or self._train.conventions is None:
+        if self.train is None or self.train.conventions is None:
             return None
-        own_values = summarize_own_values(self.task, self._train)
-        return self._train.conventions._replace(own_values=own_values)
+        own_values = summarize_own_values(self.task, self.train)
+        return self.train.conventions._replace(own_values=own_values)
 
     def measure_gain(
         self, shared: Mapping[int, Model], serving: Serving, known: TreeGain | None
@@ -171,9 +171,9 @@ class RowPredictor:
             server = require_test_rows(server, self.task.name)
             return VariantsCompared(server.report(shared[index], settings))
         if server is None:
-            return ModelReviewed(review_model(shared[index], self._train, None))
+            return ModelReviewed(review_model(shared[index], self.train, None))
         model = server.select(shared[index], settings)
-        return ModelReviewed(review_model(model, self._train, server.split.test or None))
+        return ModelReviewed(review_model(model, self.train, server.split.test or None))
 
     def assess(
         self, statistics: Arrays, weights: Arrays | None, *, is_settled: bool

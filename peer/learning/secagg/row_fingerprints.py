@@ -43,6 +43,11 @@ def fingerprint_rows(rows: Rows) -> Floats:
     return np.sort(_hash_rows(rows))
 
 
+def hash_saved_rows(rows: Rows) -> Hashes:
+    """Return a hash of each row, in order, at the digits that a spreadsheet saves."""
+    return _mix_columns(_hash_features(rows, is_rounded=True), (round_to_saved_digits(rows.y),))
+
+
 def _hash_rows(rows: Rows) -> Floats:
     return _add_labels(_hash_features(rows, is_rounded=False), rows.y, rows.weights)
 

@@ -49,22 +49,28 @@ MIN_UPDATES: Final = 320
 
 MAX_UPDATES: Final = 4000
 
+WARM_START_SAVING: Final = 0.75
+"""The share of the updates that a trained network skips. The rest still makes 25 passes."""
+
 MAX_MULTIPLICATIONS: Final = 200_000_000_000
 """Compute budget of about two minutes on one core, or a dozen local updates of the largest allowed
 network. A job may take ten minutes.
 """
 
 
-def fit_local_baseline(task: Task, rows: Rows, statistics: Arrays) -> dict[str, Floats]:
+def fit_local_baseline(
+    task: Task, rows: Rows, statistics: Arrays, start: Arrays | None = None
+) -> dict[str, Floats]:
     """Train a baseline model on the local rows only, and return its weights.
 
-    Features are standardized with `statistics`, the sums over the same rows.
+    Features are standardized with `statistics`, the sums over the same rows. A network can continue
+    from the weights `start`, which it has learned from some of these rows.
     """
     if task.is_auto_tuned:
-        return _fit_as_under_secure_aggregation(task, rows, statistics)
+        return _fit_as_under_secure_aggregation(task, rows, statistics, start)
     learner = learner_of(task)
     if learner.has_hidden:
-        return _fit_by_sgd(task, rows, statistics)
+        return _fit_by_sgd(task, rows, statistics, start)
     x = standardize(compute_scaling(task, statistics), rows.X)
     target = learner.loss.target(task, statistics, rows.y)
     row_weights = None if rows.weight is None else rows.weight / rows.weight.sum()
@@ -76,29 +82,33 @@ def fit_local_baseline(task: Task, rows: Rows, statistics: Arrays) -> dict[str, 
         )
         return value, flatten_weights(gradient)
 
-    start = flatten_weights(learner.initial(task))
-    return unflatten_weights(minimize(loss, start, SETTINGS), shapes)
+    initial = flatten_weights(learner.initial(task))
+    return unflatten_weights(minimize(loss, initial, SETTINGS), shapes)
 
 
 def _fit_as_under_secure_aggregation(
-    task: Task, rows: Rows, statistics: Arrays
+    task: Task, rows: Rows, statistics: Arrays, start: Arrays | None
 ) -> dict[str, Floats]:
-    optimizer = FederatedLBFGS(task, initial_iterate(task, statistics))
+    optimizer = FederatedLBFGS(task, start or initial_iterate(task, statistics))
     evaluate = prepare_objective(task, rows, statistics)
     while optimizer.update(evaluate(optimizer.point)):
         pass
     return optimizer.best
 
 
-def _fit_by_sgd(task: Task, rows: Rows, statistics: Arrays) -> dict[str, Floats]:
+def _fit_by_sgd(
+    task: Task, rows: Rows, statistics: Arrays, start: Arrays | None
+) -> dict[str, Floats]:
     """Train a model by mini-batch SGD on this device's rows alone, and return the moving average of
     its weights.
     """
     learner, control = learner_of(task), gossip_sgd.zero_control_variate(task)
-    weights = learner.initial(task)
+    weights = dict(start or learner.initial(task))
     average = dict(weights)
     n_weights = sum(map(np.size, weights.values()))
-    for update in range(_count_updates(learner.steps * gossip_sgd.BATCH, len(rows), n_weights)):
+    n_updates = _count_updates(learner.steps * gossip_sgd.BATCH, len(rows), n_weights)
+    n_skipped = int(WARM_START_SAVING * n_updates) if start else 0
+    for update in range(n_skipped, n_updates):
         weights = gossip_sgd.train(task, rows, statistics, weights, control, update, update)
         average = gossip_sgd.update_average(average, weights)
     return average

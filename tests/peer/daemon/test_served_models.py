@@ -31,8 +31,13 @@ class Device:
         self.run = 0
         self.final_round = None
         self.is_training = False
+        self.has_ended = False
+        self.holdout = 0.2
+        self.is_trainer_taken = False
         self.runner = jobs.JobRunner(str(home))
-        self.models = ServedModels(home, self.get_inputs, self.run_job, lambda: self.now)
+        self.models = ServedModels(
+            home, self.get_inputs, self.run_job, lambda: self.now, lambda _: self.is_trainer_taken
+        )
         self.file = self.models.get_file(TASK_ID)
         self.write(200)
         self.read()
@@ -43,7 +48,9 @@ class Device:
         self.path.write_text("a,y\n" + "".join(f"{a:.4f},{a * a + a:.4f}\n" for a in values))
 
     def read(self):
-        arrays, opened = self.runner.run(build_open_job(b"", source=str(self.path)), TASK_ID, {})
+        arrays, opened = self.runner.run(
+            build_open_job(b"", source=str(self.path), holdout=self.holdout), TASK_ID, {}
+        )
         arrays["starter"] += 1.0
         self.arrays = {f"statistics/{name}": array for name, array in arrays.items()}
         self.models.record_read(TASK_ID, RowsVersion.observe(self.table), opened)
@@ -52,9 +59,14 @@ class Device:
         self.table = msgspec.structs.replace(self.table, **fields)
 
     def get_inputs(self, task):
-        settings = {"source": str(self.path)}
+        settings = {"source": str(self.path), "holdout": self.holdout}
         inputs = ServingInputs(b"", self.table, settings, self.arrays, False, True, self.run)
-        return inputs._replace(final_round=self.final_round, is_training=self.is_training)
+        return inputs._replace(
+            final_round=self.final_round,
+            is_training=self.is_training,
+            has_ended=self.has_ended,
+            is_learning=not self.has_ended,
+        )
 
     async def run_job(self, request):
         self.n_renewals += 1
@@ -76,6 +88,40 @@ class Device:
 def device(tmp_path, monkeypatch):
     monkeypatch.setattr(jobs, "open_built_in_task", lambda card: TASK)
     return Device(tmp_path)
+
+
+@pytest.mark.parametrize(("has_ended", "expected"), [(False, 300), (True, 200)])
+def test_only_a_running_task_learns_from_new_rows(device, has_ended, expected):
+    device.holdout = 0.0
+    device.read()
+    device.has_ended = has_ended
+    device.refresh()
+    with device.path.open("a") as file:
+        file.writelines(f"{k / 50},{-k}\n" for k in range(100))
+    device.read()
+    device.now += MAX_PAUSE_S
+    device.refresh()
+    assert device.count_rows() == expected
+
+
+def test_deleted_rows_leave_the_model_of_an_ended_task(device):
+    device.holdout = 0.0
+    device.read()
+    device.has_ended = True
+    device.refresh()
+    device.write(100)
+    device.refresh()
+    assert device.count_rows() == 100
+
+
+@pytest.mark.parametrize(("n_rows", "n_renewals"), [(300, 0), (100, 1)])
+def test_answer_waits_for_other_work_only_after_a_deletion(device, n_rows, n_renewals):
+    device.is_trainer_taken = True
+    before = device.n_renewals
+    device.write(n_rows)
+    device.read()
+    assert device.refresh() is not None
+    assert device.n_renewals == before + n_renewals
 
 
 def test_model_is_compared_with_auto_only_after_its_training(device):

@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from peer.core.events import TaskId, Train, Trained
 from peer.core.jobs import ComputeStatistics, RowsOpened, ScoreModel, TrainSecurely, UpdateWeights
-from peer.core.model_jobs import Prediction, RowPredicted
+from peer.core.model_jobs import Prediction, PredictRow, RowPredicted, Serving, UseModel
 from peer.core.release_rule.jobs import RowsCompared
 from peer.core.vertical.jobs import TableChecked
 from peer.core.vertical.stored_state import TableSettings
@@ -163,6 +163,24 @@ def test_open_train_and_score_jobs(with_shared_trainer, rows):
         assert sum(scored.result.importance.values()) == pytest.approx(1.0)
 
     with_shared_trainer(use)
+
+
+@pytest.mark.slow
+def test_stored_model_is_asked_beside_a_running_job(rows, tmp_path):
+    async def use(trainer: Trainer) -> None:
+        await trainer.run(make_open_job(rows))
+        os.kill(trainer._process.pid, signal.SIGSTOP)
+        blocked = asyncio.create_task(trainer.run(make_open_job(rows)))
+        await asyncio.sleep(0)
+        assert trainer.is_taken(TaskId(b"other"))
+        query = UseModel(CARD, Serving(), PredictRow({}), is_stored=True)
+        answer = await trainer.run(Train(ID, query))
+        assert "stored model" in answer.error
+        assert not blocked.done()
+        os.kill(trainer._process.pid, signal.SIGCONT)
+        assert (await blocked).error is None
+
+    with_trainer(use, home=tmp_path)
 
 
 @pytest.mark.slow

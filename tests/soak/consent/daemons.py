@@ -60,6 +60,9 @@ class InlineTrainer:
         self._runner = JobRunner(str(home))
         self.mappings = {}
 
+    def is_taken(self, task):
+        return False
+
     async def run(self, request):
         try:
             arrays, result = self._runner.run(request.job, request.task, request.arrays)
