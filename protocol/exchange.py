@@ -456,9 +456,8 @@ class Exchanges:
             has_terms or self._provider.epoch(prepared.subject) == prepared.epoch
         ):
             return [UpdateCommitted(prepared.xid, prepared.subject, partner, prepared.delta, True)]
-        return [
-            ExchangeDropped(prepared.subject, partner, "aborted by the partner", 0, prepared.xid)
-        ]
+        reason = "the epoch has changed" if isinstance(message, Done) else "aborted by the partner"
+        return [ExchangeDropped(prepared.subject, partner, reason, 0, prepared.xid)]
 
     # Responder
 
