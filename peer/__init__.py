@@ -1,26 +1,46 @@
 """The implementation of one peer: a sans-I/O core and the layers that connect it to the network,
 the disk and the user.
 
-core        the sans-I/O state machine, which turns events into actions
-consent     grants and the audit log
-learning    models and training algorithms, which operate on arrays
-drafting    construction of a new task from its author's options
-tabular     conversion of table files to arrays
-worker      jobs that run in the trainer process
-links       TLS connections to neighbours
-relay       connections and published predictions over MQTT
-discovery   peer discovery on the local network
-home        configuration, identity and database on disk
-daemon      the process that drives the core
-web         the REST API and the web page
-pages       shared HTML layout and SVG charts
-service     installation as a system service
-updates     signed releases and the launcher
-doctor      connectivity diagnostics
-terminal    text output
-client      the operations that the commands and the Python API share
-cli         the commands
-demo        a demonstration with several peers on one computer
+The heart of Chinwag is small. A device finds its neighbours, trains on its own rows, and averages
+the result with one neighbour at a time:
+
+discovery           peer discovery on the local network
+learning/training   local training
+core/gossip         the choice of partners, and the state that they average
+(protocol/exchange.py has the atomic exchange between two of them.)
+
+The packages around it are these:
+
+core                the sans-I/O state machine, which turns events into actions
+consent             grants and the audit log
+privacy             the noise of differential privacy, and its accounting
+learning            models and training algorithms, which operate on arrays
+analytics           the statistics of studies
+vertical            the computations of vertical learning
+expressions         the derived columns and filters of studies and tasks
+drafting            construction of a new task from its author's options
+tabular             conversion of table files to arrays
+media               conversion of pictures, sounds and text to vectors
+feeds               tables that follow a database or an MQTT topic
+worker              jobs that run in the trainer process
+links               TLS connections to neighbours
+relay               connections and published predictions over MQTT
+home                configuration, identity and database on disk
+daemon              the process that drives the core
+operations          what an owner can do with a daemon, such as accepting a task
+web                 the REST API and the web page
+schemas             the requests and responses of that API
+local_api           the connection of local programs to their daemon
+status              the reasons why work waits, and their wording
+reports             HTML reports and SVG charts
+text                formatting and errors
+terminal            text output
+client              the operations that the commands and the Python API share
+cli                 the commands
+service             installation as a system service
+software_updates    signed releases and the launcher
+doctor              connectivity diagnostics
+demo                a demonstration with several peers on one computer
 
 Importing `protocol.moved` lets the pickles of earlier releases load.
 """

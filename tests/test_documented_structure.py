@@ -3,6 +3,7 @@
 import ast
 import re
 
+import peer
 from tests.test_documents import ROOT, read_document
 
 
@@ -27,6 +28,13 @@ def test_package_tree_lists_every_package() -> None:
     assert listed == {
         package for package in packages if not package.startswith("protocol/conformance/")
     }
+
+
+def test_map_of_a_peer_names_exactly_its_packages():
+    listed = re.findall(r"^([a-z_/]+) {3,}", peer.__doc__, re.MULTILINE)
+    packages = {path.parent.name for path in (ROOT / "peer").glob("*/__init__.py")}
+    assert {name for name in listed if "/" not in name} == packages
+    assert all((ROOT / "peer" / name).is_dir() for name in listed)
 
 
 def test_event_table_lists_every_event() -> None:
