@@ -631,7 +631,8 @@ def test_each_party_hears_only_of_its_own_unusable_values(split_table):
     [partner] = table.simulation.partners
     table.write(1, x4=[""] * 400)
     new = table.write(0, slice(100), "new", x0=table.X[:, 0] * 1000)
-    [note] = table.simulation.predict(new.source).outcome.notes
+    note, refusal = table.simulation.predict(new.source).outcome.notes
+    assert "no prediction" in refusal
     assert note.startswith("x0:")
     assert "x4:" in partner.task.report["note"]
     assert "x0" not in partner.task.report["note"]
