@@ -15,7 +15,7 @@ from mkdocs.structure.files import File, Files, InclusionLevel
 ROOT = Path(__file__).parents[1]
 
 PAGES = ("*.md", "docs/**/*.md", "benchmarks/*.md", "protocol/**/*.md")
-ASSETS = ("docs/**/*.png", "docs/site.css", "benchmarks/results/*.tsv")
+ASSETS = ("docs/**/*.png", "docs/**/*.svg", "docs/site.css", "benchmarks/results/*.tsv")
 LISTINGS = (
     "docs/**/*.ipynb",
     "examples/**/*.py",

@@ -94,13 +94,20 @@ def restrict_permissions(path: Path, mode: int) -> None:
                 raise
 
 
-def write_atomic(path: Path, data: bytes | list[bytes | memoryview], mode: int = 0o600) -> None:
+def write_atomic(
+    path: Path,
+    data: bytes | list[bytes | memoryview],
+    mode: int = 0o600,
+    *,
+    may_use_reserve: bool = False,
+) -> None:
     """Replace a file atomically and durably. If writing raises OSError, the old file is intact and
-    no temporary file remains.
+    no temporary file remains. The files of the database `may_use_reserve`.
     """
     pieces = data if isinstance(data, list) else [data]
     with open_temporary(path, path.parent, mode) as file:
-        if (size_bytes := sum(map(len, pieces))) > SMALL_FILE_BYTES:
+        size_bytes = sum(map(len, pieces))
+        if size_bytes > SMALL_FILE_BYTES and not may_use_reserve:
             require_free_space(path.parent, size_bytes)
         for piece in pieces:
             file.write(piece)

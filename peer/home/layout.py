@@ -70,7 +70,11 @@ ENTRIES: Final = (
     ),
     HomeEntry("tensors", "the statistics and weights of tasks", is_moved=True),
     HomeEntry("checkpoints", "the weights and stored steps of custom models", is_moved=True),
-    HomeEntry("datasets.json", "named datasets and their column mappings", is_moved=True),
+    HomeEntry(
+        "datasets.json",
+        "named datasets, their column mappings, and the column types chosen in the page",
+        is_moved=True,
+    ),
     HomeEntry(
         "row-hashes",
         "hashes by which datasets with the same rows share a privacy budget",
@@ -100,7 +104,9 @@ ENTRIES: Final = (
     HomeEntry("broker", "the key and settings of a broker that this device runs", is_moved=False),
     # Entries that belong to this installation or to a running process
     HomeEntry(
-        "served", "the models that this device serves, which can reveal its rows", is_moved=False
+        "served",
+        "the served and the local models and the hashes of an ended task's rows, which can reveal rows",
+        is_moved=False,
     ),
     HomeEntry("rows.json", "a cached profile of the data file", is_moved=False),
     HomeEntry("control.json", "the address of the running daemon", is_moved=False),

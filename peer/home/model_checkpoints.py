@@ -45,7 +45,11 @@ def write_checkpoint(home: Path, record: StoreCheckpoint) -> None:
         checksum = zlib.crc32(row, checksum)
     header = HEADER.pack(len(progress), len(rows), checksum)
     make_private_folder(home / FOLDER)
-    write_atomic(locate_checkpoint(home, record.task, record.slot), [header, progress, *rows])
+    write_atomic(
+        locate_checkpoint(home, record.task, record.slot),
+        [header, progress, *rows],
+        may_use_reserve=True,
+    )
 
 
 def read_checkpoint(

@@ -259,7 +259,7 @@ class Store:
             return content, None
         name = sha256(content).hexdigest()
         self._files.add(name)
-        write_atomic(self._home.tensors / name, content)
+        write_atomic(self._home.tensors / name, content, may_use_reserve=True)
         return None, name
 
     def _write(self, record: Any, location: ArrayLocation) -> None:

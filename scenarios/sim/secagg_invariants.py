@@ -163,7 +163,7 @@ class SecAggChecker:
         session = self._exposure.find_session(self._task, epoch)
         assert session is not None
         inputs: Sequence[Arrays] = [
-            self._hosts[member].trainer.get_statistics(rows)
+            self._hosts[member].trainer.get_statistics(self._card, rows)
             for member, rows in session.rows.items()
         ]
         if self._card.may_have_groups:

@@ -74,7 +74,7 @@ class SimulatedTrainer:
         """
         self.reports_baseline = True
         """False if nobody reads the score of the local model, which then need not be trained."""
-        self._statistics: tuple[Rows, Arrays] | None = None
+        self._statistics: tuple[Task, Rows, Arrays] | None = None
         self._variants: ModelVariants | None = None
         self._every_s = score_every_s
         self._runs: dict[bytes, AlgorithmRuns[JobOutput]] = {}
@@ -136,13 +136,14 @@ class SimulatedTrainer:
         assert rows is not None
         return rows
 
-    def get_statistics(self, rows: Rows) -> Arrays:
+    def get_statistics(self, task: Task, rows: Rows) -> Arrays:
         """Return the statistics of this peer's rows. The last ones are cached, because those of
         trees are a whole ensemble.
         """
-        if self._statistics is None or self._statistics[0] is not rows:
-            self._statistics = rows, compute_statistics(self.task, rows)
-        return self._statistics[1]
+        cached = self._statistics
+        if cached is None or cached[0] != task or cached[1] is not rows:
+            cached = self._statistics = task, rows, compute_statistics(task, rows)
+        return cached[2]
 
     def take_snapshot(self, scope: bytes, task: Task) -> str:
         """Save a snapshot of the current training rows and return its id. `scope` is the id of the
@@ -229,7 +230,7 @@ class SimulatedTrainer:
             return None
         if self._alone is None or self._alone[0] is not self.rows:
             dataset = TaskDataset(self.task, self.rows, self.test)
-            score = dataset.score_baseline(self.get_statistics(self.rows))
+            score = dataset.score_baseline(self.get_statistics(self.task, self.rows))
             if self.task.forecast is not None:
                 score = fit_pooled(self.task, [self.rows]).score(self.test)
             self._alone = self.rows, None if score is None else round(score, 9)
@@ -237,7 +238,7 @@ class SimulatedTrainer:
 
     def _open(self, request: Train, rows: TaskDataset) -> Trained:
         alone = self.score_local_baseline() if self.reports_baseline else None
-        statistics = self.get_statistics(rows.train)
+        statistics = self.get_statistics(rows.task, rows.train)
         arrays = rows.initial_arrays(statistics, with_fingerprints=self.fingerprints_every_task)
         shared = drop_row_fingerprints(arrays)
         own = self.distort(

@@ -65,7 +65,7 @@ class ExchangeSide(Record, frozen=True):
     exchanges: int
     concurrent: int
     resets: int
-    age: int | None = None
+    age: int
 
 
 class CustomExchangeVector(Record, frozen=True):
@@ -116,8 +116,6 @@ SIDE_PAIRS: Final = (
     (SIDE, replace(SIDE, round=3, exchanges=1)),
     (SIDE, replace(SIDE, round=39)),
     (SIDE, replace(SIDE, round=40)),
-    (replace(SIDE, age=None), replace(SIDE, weight=100, exchanges=7, age=None)),
-    (replace(SIDE, age=None), replace(SIDE, weight=100, exchanges=8, age=None)),
 )
 """The headers of exchanges, on both sides of each threshold of SPEC 14.10.5 and 14.10.9."""
 
@@ -219,8 +217,6 @@ def _compute_step(own: ExchangeSide, other: ExchangeSide) -> tuple[float, float]
     fraction = other_weight / (own_weight + other_weight) / concurrent
     if own.resets != other.resets:
         return fraction, 0.0
-    if own.age is None or other.age is None:
-        return fraction, 0.25 * (max(own.exchanges, other.exchanges) < 8)
     return fraction, 0.4 * min(own.round / 6, other.round / 6, 1.0) * own_weight / own.weight
 
 
@@ -231,8 +227,6 @@ def _is_stale(own: ExchangeSide, other: ExchangeSide) -> bool:
 
 def _fade_weight(own: ExchangeSide, other: ExchangeSide) -> float:
     """Return the weight m of SPEC 14.10.9."""
-    if own.age is None or other.age is None:
-        return own.weight
     lag = max(other.round - own.round, 0)
     if own.age == 0:
         return own.weight * 2 / max(lag, 2)

@@ -337,8 +337,7 @@ GUESTS = (
     Mutant(
         "retries-refused-join",
         "peer/links/join_client.py",
-        "        if joiner.is_inviter:\n            raise _build_refusal_error(joiner)",
-        "        if joiner.is_inviter:\n"
+        "            raise _build_refusal_error(joiner)",
         "            joiner = await self._join_at_address(connect_unauthenticated(parse_address(endpoint)))\n"
         "            raise _build_refusal_error(joiner)",
         ("3.4.2",),

@@ -19,7 +19,8 @@ def test_inviter_shares_state_only_after_confirmation() -> None:
     assert (friend.number, guest.number) in pairs
     assert (host.number, guest.number) not in pairs
     told = group.tell(host, ev.ConfirmMember(guest.peer, is_same=True))
-    assert [event["kind"] for event in told] == ["guest.welcome"]
+    # The guest has joined the task through its friend, and repeats that only on a new connection.
+    assert [event["kind"] for event in told] == ["guest.welcome", "peer.disconnected"]
     assert host.disk.guests == {}
     group.run(60.0, until=lambda: (host.number, guest.number) in count_sent_bytes(group))
     assert (host.number, guest.number) in count_sent_bytes(group)

@@ -145,6 +145,12 @@ def test_wrong_commands_and_files_say_what_to_do(chinwag, store_task, tmp_path):
     assert "has no usable times" in ran.err
 
 
+@pytest.fixture
+def idle_daemon(daemon, sample):
+    daemon.respond("GET /status", sample.status(tasks=[]))
+    daemon.respond("GET /tasks", {"tasks": []})
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -155,7 +161,7 @@ def test_wrong_commands_and_files_say_what_to_do(chinwag, store_task, tmp_path):
     ],
 )
 def test_options_that_do_not_suit_a_forecast_are_refused(
-    chinwag, daemon, tmp_path, options, message
+    chinwag, idle_daemon, tmp_path, options, message
 ):
     ran = chinwag("task", "new", "load", "--data", write_log(tmp_path / "log.csv", 48), *options)
     assert ran.code == 2
@@ -163,7 +169,7 @@ def test_options_that_do_not_suit_a_forecast_are_refused(
 
 
 @pytest.mark.parametrize("option", ["--forecast", "--target"])
-def test_column_in_the_wrong_case_is_suggested(chinwag, daemon, tmp_path, option):
+def test_column_in_the_wrong_case_is_suggested(chinwag, idle_daemon, tmp_path, option):
     ran = chinwag(
         "task", "new", "load", "--data", write_log(tmp_path / "log.csv", 48), option, "KWH"
     )

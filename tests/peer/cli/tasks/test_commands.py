@@ -20,6 +20,7 @@ from peer.tabular.encoding.encoders import compute_date_feature
 from peer.tabular.encoding.row_display import MONTHS, _decode_cell
 from peer.tabular.new_task_request import MAX_NULLABLE_COLUMNS
 from peer.text.errors import Exit
+from protocol.cards.task_requirements import ABILITIES
 from protocol.cards.tasks import DATE_PARTS, Column
 from protocol.model_registry import KINDS
 
@@ -49,12 +50,17 @@ def made(chinwag: Run, home: Path, file: Path) -> Path:
     return home
 
 
+def list_members(names: str) -> list[dict[str, Any]]:
+    """Return an online member for each hexadecimal digit in `names`."""
+    fields = {"is_online": True, "is_current": True, "capabilities": list(ABILITIES)}
+    return [{"id": name * 64, "name": name, **fields} for name in names]
+
+
 @pytest.fixture
 def ready(made: Path, daemon: Any, sample: Any) -> Any:
     daemon.respond("GET /tasks", {"tasks": [sample.card()]})
-    daemon.respond(
-        "GET /status", sample.status(tasks=[sample.task(state="offered")], summing_peers=1)
-    )
+    offered = [sample.task(state="offered")]
+    daemon.respond("GET /status", sample.status(tasks=offered, members=list_members("a")))
     daemon.respond("POST /tasks", {"id": "12" * 32})
     daemon.respond(f"POST /tasks/{'12' * 32}/accept", {"id": "12" * 32, "report": REPORT})
     return daemon
@@ -80,7 +86,8 @@ def test_new_card_contains_schema_but_no_values(chinwag: Run, ready: Any, file: 
     )
     assert ran.code == 0, ran.err
     card = ready.body_of("POST /tasks")
-    assert card["columns"] == [
+    assert card["columns"][2]["texts"] == ["north"]
+    assert card["columns"][:2] == [
         {"name": "temp", "is_gappy": True, "unit": "°C", "low": -40.0, "high": 120.0},
         {"name": "rpm", "is_gappy": True, "unit": None, "low": None, "high": None},
     ]
@@ -111,7 +118,17 @@ def test_columns_that_define_the_target_are_features_only_if_kept(
         "fast",
     ]
     ran = chinwag(
-        "task", "new", "speed", *words, "--drop", "fault", "--drop", "unused", *options, "--yes"
+        "task",
+        "new",
+        "speed",
+        *words,
+        "--drop",
+        "fault",
+        "--drop",
+        "unused",
+        "--no-propose",
+        *options,
+        "--yes",
     )
     assert ran.code == 0, ran.err
     card = ready.body_of("POST /tasks")
@@ -164,12 +181,17 @@ def test_map_option_applies_to_authors_data(chinwag: Run, ready: Any, file: Path
 def test_units_come_from_header_unless_overridden(chinwag: Run, ready: Any, file: Path) -> None:
     file.write_text(CSV.replace("temp", "temp (°F)", 1).replace("rpm", "mass_kg", 1))
     assert "20 to 26 °F" in chinwag("data", "check").out
-    ran = chinwag("task", "new", "pump-faults", "--yes")
+    ran = chinwag("task", "new", "pump-faults", "--yes", "--no-propose")
     assert "From meter.csv: fault (the target), temp (°F), mass_kg." in ran.out
     assert [c["unit"] for c in ready.body_of("POST /tasks")["columns"]] == ["°F", "kg"]
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {"source": str(file)}
     forget_creation(ready)
-    assert chinwag("task", "new", "pump-faults", "--yes", "--unit", "temp (°F)=°C").code == 0
+    assert (
+        chinwag(
+            "task", "new", "pump-faults", "--yes", "--no-propose", "--unit", "temp (°F)=°C"
+        ).code
+        == 0
+    )
     assert [c["unit"] for c in ready.body_of("POST /tasks")["columns"]] == ["°C", "kg"]
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {
         "source": str(file),
@@ -181,7 +203,7 @@ def test_small_tasks_allow_missing_values_by_default(
     chinwag: Run, ready: Any, tmp_path: Path
 ) -> None:
     assert chinwag("task", "new", "pump-faults", "--yes", "--no-gaps").code == 0
-    assert [c["is_gappy"] for c in ready.body_of("POST /tasks")["columns"]] == [False, False]
+    assert [c["is_gappy"] for c in ready.body_of("POST /tasks")["columns"]] == [False] * 3
     wide = tmp_path / "wide.csv"
     names = [f"c{k}" for k in range(MAX_NULLABLE_COLUMNS + 1)]
     rows = [
@@ -197,10 +219,11 @@ def test_small_tasks_allow_missing_values_by_default(
 
 def test_new_shows_the_short_form_and_a_dry_run_the_details(chinwag, ready):
     detail = "first partner in an epoch sees this device's own sums"
-    short = chinwag("task", "new", "pump-faults", "--yes").out
+    words = ("task", "new", "pump-faults", "--model", "k-means")
+    short = chinwag(*words, "--yes").out
     assert "Details  add --dry-run" in short
     assert detail not in short
-    assert detail in chinwag("task", "new", "pump-faults", "--dry-run").out
+    assert detail in chinwag(*words, "--dry-run").out
 
 
 @pytest.mark.parametrize(
@@ -558,14 +581,26 @@ def test_invalid_task_options_are_reported(
 
 
 def test_unsupervised_task_excludes_configured_target(chinwag: Run, ready: Any) -> None:
-    ran = chinwag("task", "new", "map", "--model", "pca", "--size", "2", "--drop", "rpm", "--yes")
+    ran = chinwag(
+        "task",
+        "new",
+        "map",
+        "--model",
+        "pca",
+        "--size",
+        "2",
+        "--drop",
+        "rpm",
+        "--no-propose",
+        "--yes",
+    )
     assert ran.code == 2
     assert "2 components of 1 columns" in ran.err
     ready.respond(
         f"POST /tasks/{'12' * 32}/accept",
         {"id": "12" * 32, "report": REPORT | {"metric": None, "alone": None}},
     )
-    ran = chinwag("task", "new", "map", "--model", "pca", "--size", "2", "--yes")
+    ran = chinwag("task", "new", "map", "--model", "pca", "--size", "2", "--no-propose", "--yes")
     assert ran.code == 0, ran.err
     card = ready.body_of("POST /tasks")
     assert ([c["name"] for c in card["columns"]], card["target"]) == (
@@ -605,6 +640,7 @@ def test_hyperparameters_are_stored_on_card(chinwag: Run, ready: Any) -> None:
         "0.01",
         "--drop",
         "temp",
+        "--no-propose",
     )
     ran = chinwag("task", "new", "bends", "--model", "rff-ridge-classifier", "--yes", *words)
     assert ran.code == 0, ran.err
@@ -632,7 +668,11 @@ def test_hyperparameters_are_stored_on_card(chinwag: Run, ready: Any) -> None:
         "--yes",
     )
     assert ran.code == 0, ran.err
-    assert ready.body_of("POST /tasks")["settings"] == {"hidden": [64, 32], "solver": "adam"}
+    assert ready.body_of("POST /tasks")["settings"] == {
+        "hidden": [64, 32],
+        "solver": "adam",
+        "auto_tune": True,
+    }
 
 
 def test_kind_option_overrides_target_type(chinwag: Run, ready: Any) -> None:
@@ -690,38 +730,29 @@ def test_leave_keeps_or_erases_model(chinwag: Run, ready: Any) -> None:
 @pytest.fixture
 def three(ready: Any, sample: Any) -> Any:
     """Provide a fake daemon that reports two other devices capable of secure aggregation."""
-    ready.respond("GET /status", sample.status(summing_peers=2))
+    ready.respond("GET /status", sample.status(members=list_members("ab")))
     return ready
 
 
-def test_three_devices_default_to_secagg_with_rounded_ranges(chinwag: Run, three: Any) -> None:
+def test_three_devices_default_to_secagg_without_observed_ranges(chinwag: Run, three: Any) -> None:
     ran = chinwag("task", "new", "pump-faults", "--yes")
     assert ran.code == 0, ran.err
     card = three.body_of("POST /tasks")
     assert (card["privacy"], card["thresholds"]) == ("sums", {"min_rows": 20, "min_peers": 3})
-    assert {c["name"]: (c["low"], c["high"]) for c in card["columns"]} == {
-        "temp": (0.0, 50.0),
-        "rpm": (0.0, 2000.0),
-    }
+    assert [column["low"] for column in card["columns"][:2]] == [None, None]
     assert "1439" not in json.dumps(card)
-    assert "  ranges    0 to 50: temp\n            0 to 2000: rpm\n" in ran.out
-    assert "Its ranges reveal only the rough magnitude of your values." in ran.out
     assert "The task uses secure aggregation" in ran.out
-    assert "Learning begins once 3 devices take part" in ran.out
+    assert "Learning needs 3 devices" in ran.out
     forget_creation(three)
     told = chinwag("--json", "task", "new", "pump-faults", "--yes").json
-    assert (told["privacy"], told["min_peers"], told["ranges"]) == (
-        "sums",
-        3,
-        {"temp": [0.0, 50.0], "rpm": [0.0, 2000.0]},
-    )
+    assert (told["privacy"], told["min_peers"], told["updates"]) == ("sums", 3, "batched")
 
 
-def test_regression_target_range_can_be_overridden(chinwag: Run, three: Any) -> None:
+def test_regression_target_range_can_be_declared(chinwag: Run, three: Any) -> None:
     words = ("--target", "rpm", "--model", "ridge", "--range", "temp=-40:120")
     assert chinwag("task", "new", "speed", "--yes", *words).code == 0
     card = three.body_of("POST /tasks")
-    assert card["target"] == {"name": "rpm", "classes": [], "low": 0.0, "high": 2000.0}
+    assert card["target"] == {"name": "rpm", "classes": []}
     assert (card["columns"][0]["low"], card["columns"][0]["high"]) == (-40.0, 120.0)
     ran = chinwag("task", "new", "speed", "--yes", *words, "--range", "rpm=1000:1800")
     assert (
@@ -794,16 +825,8 @@ def test_default_privacy_comes_from_config(chinwag, ready, sample, home):
 
 
 def test_prompt_asks_only_about_offline_devices(chinwag, ready, sample, monkeypatch):
-    members = [
-        {
-            "id": name * 64,
-            "name": name,
-            "is_online": name == "a",
-            "is_capable": True,
-            "is_current": True,
-        }
-        for name in "ab"
-    ]
+    members = list_members("ab")
+    members[1]["is_online"] = False
     ready.respond("GET /status", sample.status(members=members))
     monkeypatch.setattr("peer.terminal.output.CommandOutput.is_terminal", True)
     monkeypatch.setattr("click.confirm", lambda *_, **__: True)

@@ -185,7 +185,7 @@ def split_cohort_with_new_rows_in_one_group():
     return watch_task(world, task, small[0], lambda wait: add_rows(world, large))
 
 
-@produces(WaitCause.NO_POLICY)
+@produces(WaitCause.NO_POLICY, RemedyKind.RENEW, then=WaitCause.NO_POLICY)
 def store_task_without_policy():
     world = Consortium(3)
     task = world.create_task(world.devices, None)
