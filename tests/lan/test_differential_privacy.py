@@ -82,7 +82,8 @@ def test_task_waits_for_the_cap_and_spends_its_epsilon_once(group, tmp_path):
         [budget] = device.chinwag("budget", "--json").json["budgets"]
         assert (budget["spent"], budget["has_exact_release"]) == (pytest.approx(3.0), False)
     assert "nothing would change" in author.chinwag("task", "revise", "risk", "--yes", code=2).err
-    costly = [*new[:-1], "--class", "no,yes", "--category", "sex=F,M", "--epsilon", "10"]
+    costly = ["task", "new", "costly", *new[3:-1], "--epsilon", "10"]
+    costly += ["--class", "no,yes", "--category", "sex=F,M"]
     assert "exceeds the remaining privacy budget" in author.chinwag(*costly, code=2).out
     careful.chinwag("budget", files[2], "--cap", "10")
     check_advice_after_crash(devices, files)

@@ -112,7 +112,7 @@ class Group:
             Hello(
                 versions=(VERSION,),
                 agent="stranger",
-                capabilities=(),
+                capabilities=("later-cards",),
                 revocations=bytes(32),
                 tasks=bytes(32),
             ),

@@ -82,7 +82,8 @@ def test_first_release_is_refused_and_named(lan: Callable[[int], Lan], tmp_path:
     until(lambda: any(member["lacks"] for member in new.status()["members"]), new.status)
     assert new.status()["live_peers"] == 0
     assert "until its software is updated" in new.chinwag("status").out
-    assert "is refused, because its software" in new.chinwag("doctor", code=None).out
+    assert "until its software is updated" in new.chinwag("doctor", code=None).out
+    assert "is refused, because its software" in new.chinwag("peers").out
 
 
 def test_daemon_of_the_previous_release_needs_a_restart_except_to_withdraw(

@@ -95,6 +95,8 @@ def describe_distant_devices(
     """Return a warning that names the devices whose values lie far from the others', or None, given
     each one's name and statistics.
     """
+    if len(devices) < 2:
+        return None
     all_moments = []
     for _, statistics in devices:
         moments = read_moments(task, statistics, 1.0)

@@ -106,3 +106,5 @@ def test_different_classes_are_not_taken_for_different_units(model, factor):
 
     devices = [("north", summarize([0, 1], factor)), ("south", summarize([1, 2, 3], 1.0))]
     assert (describe_distant_devices(task, devices) is None) == (factor == 1.0)
+    assert describe_distant_devices(task, devices[:1]) is None
+    assert describe_distant_devices(task, []) is None

@@ -218,8 +218,8 @@ def test_small_tasks_allow_missing_values_by_default(
 
 
 def test_new_shows_the_short_form_and_a_dry_run_the_details(chinwag, ready):
-    detail = "first partner in an epoch sees this device's own sums"
-    words = ("task", "new", "pump-faults", "--model", "k-means")
+    detail = "every member can see this device's own sums"
+    words = ("task", "new", "pump-faults")
     short = chinwag(*words, "--yes").out
     assert "Details  add --dry-run" in short
     assert detail not in short
