@@ -72,7 +72,7 @@ QUESTIONS = [
     QuestionRequest(kind="mean", columns=["dose", "days"], by=["outcome"]),
     QuestionRequest(kind="histogram", columns=["dose"]),
     QuestionRequest(kind="corr", columns=["age", "dose"]),
-    QuestionRequest(kind="glm", formula="outcome ~ dose + ward", family="binomial"),
+    QuestionRequest(kind="glm", formula="outcome ~ dose + ward", family="binomial", event="ill"),
     QuestionRequest(kind="crosstab", columns=["ward", "outcome"]),
     QuestionRequest(kind="quantiles", columns=["dose"], by=["ward"]),
     QuestionRequest(kind="describe", columns=["dose", "ward"], by=["outcome"]),

@@ -8,6 +8,7 @@ import pytest
 from peer.analytics.queries.query_builder import build_card
 from peer.analytics.queries.request_schemas import StudyOptions
 from peer.cli import main
+from peer.core.studies.jobs import ReadStudyRows, RegisterStudyFile, StudyFile
 from peer.home.config import Home, load_config
 from peer.home.datasets import DatasetRegistry
 from peer.learning.errors import DataError
@@ -73,12 +74,14 @@ def test_private_study_finds_its_copy_after_the_link_moves(home, tmp_path, write
     options = StudyOptions(name="ages", epsilon=3.0, ranges={"age": (0.0, 100.0)})
     card = build_card(options, [StudyColumn("age", True)], bytes(32), bytes(32), bytes(16))
     link = tmp_path / "latest.csv"
-    settings = {"home": str(home), "card": card.encode(), "source": str(link), "map": {}}
+    file = StudyFile(str(link), {})
     link.symlink_to(write("march.csv", make_text()))
-    origin = studies.run_job("studies.check", b"study", settings, {})[1]["origin"]
+    registration = RegisterStudyFile(card.encode(), b"study", file)
+    origin = studies.run_study_job(registration, b"study", {}, str(home))[1].origin
     link.unlink()
     link.symlink_to(write("april.csv", make_text(1000, 300)))
-    assert studies.run_job("studies.read", b"study", settings, {})[1]["rows"] == 300
+    reading = ReadStudyRows(card.encode(), file)
+    assert studies.run_study_job(reading, b"study", {}, str(home))[1].rows == 300
     assert [path.name for path in (home / "studies" / b"study".hex()).iterdir()] == [origin]
 
 

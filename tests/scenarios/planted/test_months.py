@@ -6,7 +6,8 @@ import pytest
 
 from peer.worker.release_rule.row_comparison import RowComparison
 from protocol.release_rule.waivers import WaiverGraph
-from protocol.secagg import cohort_formation
+from protocol.secagg.cohort_formation import CohortFormation
+from scenarios.upkeep.secagg_test_network import MIN_ROWS, Consortium
 from tests.soak.lifecycle_soak import ClusteredMonth, InvariantViolation, Month
 
 pytestmark = pytest.mark.slow
@@ -18,11 +19,14 @@ def skip_waiver_check(patch):
     patch.setattr(WaiverGraph, "_permits", lambda *_: True)
 
 
-def drop_early_entries(patch):
-    """Lose the key advertisements that arrive while rows are loading."""
-    patch.setattr(cohort_formation, "MAX_BUFFERED_ENTRIES", 0)
-    patch.setattr(cohort_formation, "RESEND_S", math.inf)
-    patch.setattr(cohort_formation.CohortFormation, "_answer_outdated", lambda *_: [])
+def drop_later_entries(patch):
+    """Lose the key advertisements of every session after the first."""
+    handle_entry = CohortFormation.handle_entry
+
+    def handle_first(formation, partner, entry, now):
+        return handle_entry(formation, partner, entry, now) if entry.number == 1 else []
+
+    patch.setattr(CohortFormation, "handle_entry", handle_first)
 
 
 def count_any_change_as_fresh(patch):
@@ -31,7 +35,7 @@ def count_any_change_as_fresh(patch):
 
 PLANTED = [
     (skip_waiver_check, 7, "safety"),
-    (drop_early_entries, 5, "liveness"),
+    (drop_later_entries, 5, "liveness"),
     (count_any_change_as_fresh, 4, "safety"),
 ]
 
@@ -50,3 +54,18 @@ def test_planted_bug_is_found(monkeypatch, plant, seed, invariant):
     plant(monkeypatch)
     with pytest.raises(InvariantViolation, match=f"^{invariant}"):
         Month(seed).run()
+
+
+def test_restart_with_a_slow_reader_includes_all_new_rows():
+    world = Consortium(4)
+    task = world.create_task(world.devices)
+    world.run()
+    for device in world.devices:
+        device.power_off(is_silent=False)
+        world.edit(device, add=2 * MIN_ROWS)
+    slow = world.devices[0]
+    for device in world.devices:
+        world.wake(device, 8.0 if device is slow else 4.0)
+    world.run(50)
+    n_rows = sum(len(device.rows) for device in world.devices)
+    assert slow.get_status(task)["rows_total"] == n_rows

@@ -448,23 +448,6 @@ def test_data_remove_deletes_the_copies_that_an_earlier_release_left(sites, monk
     assert list((sites.owner.home.path / "snapshots").glob("*.view"))
 
 
-def test_bins_of_quantiles_are_refused_while_a_participant_is_too_old(sites, monkeypatch):
-    words = "study new cohort --columns age --epsilon 3 --range age=18:90 --yes"
-    sites.author.type(*words.split())
-    sites.network.run(SETTLE_S)
-    sites.author.type("study", "start", "cohort", "--yes")
-    status = sites.author.daemon.status
-
-    def report_version(version):
-        members = [member | {"version": version} for member in status()["members"]]
-        monkeypatch.setattr(sites.author.daemon, "status", lambda: status() | {"members": members})
-
-    report_version("0.14.0")
-    assert "too old" in sites.author.type("ask", "quantiles", "age", "--bins=99", code=Exit.REFUSED)
-    report_version("0.15.0")
-    assert "50% low" in sites.author.type("ask", "quantiles", "age", "--bins=99")
-
-
 @pytest.mark.parametrize("term", ["--every=1h", "--only=author"])
 def test_publication_goes_on_while_a_term_forbids_secure_sums(sites, term):
     def is_published():

@@ -74,9 +74,9 @@ FAULTS = (
     (let_fit_accept, 5),
     (let_standing_consent_return, 3),
     (rejoin_after_restore, 2),
-    (drop_link_with_any_term, 0),
-    (keep_old_end_after_renewal, 0),
-    (ignore_terms_of_sessions, 0),
+    (drop_link_with_any_term, 1),
+    (keep_old_end_after_renewal, 3),
+    (ignore_terms_of_sessions, 1),
 )
 """Each fault, with a seed whose history reaches the faulty code."""
 

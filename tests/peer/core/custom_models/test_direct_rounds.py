@@ -1,12 +1,10 @@
-"""Tests of rounds among direct partners, and among devices of which some lack that capability."""
+"""Tests of rounds among direct partners."""
 
 from collections import Counter
 
 import pytest
 
-from peer.core.custom_models.aggregation import Aggregation
 from protocol.custom_models.messages import RunStatus
-from protocol.custom_models.reduce_scatter import DIRECT_ROUNDS
 from protocol.frames import FrameReader
 from protocol.messages import CHUNK_TYPE, Collect, decode_message
 from protocol.secagg import masking
@@ -19,37 +17,9 @@ from .round_simulation import (
     count_devices,
     drop_out_during_aggregation,
     finish,
-    get_checkpoint,
     list_times,
     make_training_script,
 )
-
-
-@pytest.fixture
-def older_hosts(monkeypatch):
-    """The numbers of the hosts that should neither advertise the capability nor use it."""
-    numbers = set()
-    peers = set()
-    command = CustomSimulation.command
-    open_attempt = Aggregation.open
-
-    def hide_capability(simulation, host, verb, value):
-        if host.number in numbers:
-            peers.add(host.peer)
-            connections = host.node._connections
-            connections.extension_capabilities = tuple(
-                name for name in connections.extension_capabilities if name != DIRECT_ROUNDS
-            )
-        command(simulation, host, verb, value)
-
-    def open_without_direct_partners(attempt, now):
-        if attempt._owner.me in peers:
-            attempt._direct = []
-        return open_attempt(attempt, now)
-
-    monkeypatch.setattr(CustomSimulation, "command", hide_capability)
-    monkeypatch.setattr(Aggregation, "open", open_without_direct_partners)
-    return numbers
 
 
 @pytest.fixture
@@ -79,17 +49,6 @@ def test_direct_partners_get_one_key_and_one_input_per_round(sent):
     assert (counts[SumKey], counts[SumInput], counts[Collect]) == (18, 18, 0)
     masked = [entry for entry in run.hosts[0].disk.sent if entry.part == "update"]
     assert len(masked) == 2 * 18
-
-
-@pytest.mark.parametrize("older", [{3}, {1, 2}])
-def test_roster_with_older_members_reaches_the_same_weights(older_hosts, sent, older):
-    scripts = [make_training_script(goal) for goal in range(4)]
-    older_hosts.update(older)
-    run = finish(build(scripts, seconds=10))
-    assert count_devices(run) == [4] * 6
-    assert get_checkpoint(run, 0).state[0] == pytest.approx(1.5 * (1 - 0.5**6), abs=1e-4)
-    counts = count_types(sent)
-    assert (counts[SumInput], counts[Collect]) == (6 * (3 - len(older)), 6 * len(older))
 
 
 def test_no_mask_key_is_used_again_after_a_retry_or_restart(monkeypatch):

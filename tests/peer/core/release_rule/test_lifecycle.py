@@ -51,9 +51,8 @@ def approve(world, task, *devices):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("updates", ["batched", None])
-def test_two_waivers_do_not_expose_a_third_device(updates):
-    world, task, a, b, c, d = start(4, 3, updates)
+def test_two_waivers_do_not_expose_a_third_device():
+    world, task, a, b, c, d = start(4, 3)
     d.feed(ev.AcceptTask(task, at_once=True))
     world.run()
     assert rows(a, task) == 80
@@ -61,18 +60,16 @@ def test_two_waivers_do_not_expose_a_third_device(updates):
     world.run(20)
     assert rows(a, task) == 80
     assert world.exposure.find_leak(consenting=(2, 3)) is None
-    if updates:
-        assert block(c, task) == ("approval", "ab")
-        approve(world, task, a)
-        assert rows(a, task) == 80
-        approve(world, task, b)
-        assert rows(a, task) == 60
-        assert not c.get_status(task)["is_included"]
+    assert block(c, task) == ("approval", "ab")
+    approve(world, task, a)
+    assert rows(a, task) == 80
+    approve(world, task, b)
+    assert rows(a, task) == 60
+    assert not c.get_status(task)["is_included"]
 
 
-@pytest.mark.parametrize("updates", ["batched", None])
-def test_one_of_four_leaves_by_its_own_waiver(updates):
-    world, task, a, _, _, d = start(4, updates=updates)
+def test_one_of_four_leaves_by_its_own_waiver():
+    world, task, a, _, _, d = start(4)
     d.feed(ev.LeaveTask(task, erase=True, at_once=True))
     world.run()
     assert rows(a, task) == 60

@@ -111,8 +111,8 @@ def test_first_model_waits_minutes_for_a_sleeper_that_can_join_later(updates, is
 def test_local_weights_are_served_but_never_offered_until_the_first_aggregate(monkeypatch):
     compute_statistics = TaskDataset.initial_arrays
 
-    def open_like_the_daemon(dataset, **options):
-        arrays = compute_statistics(dataset, **options)
+    def open_like_the_daemon(dataset, *arguments, **options):
+        arrays = compute_statistics(dataset, *arguments, **options)
         return arrays | dataset.fit_local_weights(arrays)
 
     monkeypatch.setattr(TaskDataset, "initial_arrays", open_like_the_daemon)

@@ -12,7 +12,6 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.models import fit
 from peer.worker.jobs import fit_local_model, select_prefixed
 from protocol.cards.task_notices import NOTICES
-from protocol.release_rule.statements import open_statement
 from scenarios.sim.inputs_and_results import Latency
 from scenarios.upkeep.secagg_test_network import DAY_S, Consortium
 
@@ -386,20 +385,6 @@ def test_unprotected_run_goes_on_without_a_member_that_stays_away():
     world, task, a, _ = interrupt_training("per-site", "linear-sgd", 5)
     world.run(40)
     assert a.get_status(task)["contributors"] == list("abc")
-
-
-def test_statements_with_attendance_are_withheld_from_older_peers():
-    _, _, a, *_ = start(3)
-    ledger = a.node.ledger
-    link = next(iter(ledger.links.values()))
-    cards = list(ledger.state.statements._own_cards.values())
-    [offer] = [card for card in cards if open_statement(card)[1].offer is not None]
-    assert offer in b"".join(
-        send.data for send in ledger.state.statements._send_cards([link], cards)
-    )
-    object.__setattr__(link.hello, "capabilities", ("ledger",))
-    sent = b"".join(send.data for send in ledger.state.statements._send_cards([link], cards))
-    assert [card in sent for card in cards] == [card != offer for card in cards]
 
 
 @pytest.mark.parametrize("updates", POLICIES)

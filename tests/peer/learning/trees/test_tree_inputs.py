@@ -103,14 +103,9 @@ def test_estimator_submits_the_weights_of_all_batches(tmp_path):
             replace(ROWS, weight=weight),
             is_partial=True,
         )
-    assert open_table(**control.post.call_args.args[1]).train.weight.tolist() == [
-        1,
-        1,
-        0.5,
-        3,
-        1,
-        1,
-    ]
+    request = control.post.call_args.args[1]
+    table = open_table(source=request["source"], sample_weight=request["sample_weight"])
+    assert table.train.weight.tolist() == [1, 1, 0.5, 3, 1, 1]
 
 
 def test_author_cannot_publish_trees_beyond_the_own_limits(tmp_path):

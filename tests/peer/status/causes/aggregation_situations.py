@@ -174,15 +174,19 @@ def join_after_private_training():
 
 
 @produces(WaitCause.OTHER_SUMS)
-def split_cohort_with_new_rows_in_one_group():
+def split_cohort_while_one_group_is_slow():
     world, small, large = form_two_groups()
-    task = world.create_task(small[:3] + large[:3])
+    task = world.create_task(small[:3] + large[:3], "immediate")
     world.run()
+    finish_comparing = [hold_jobs(device, CompareRows) for device in large]
     for device in small[3:] + large[3:]:
         device.feed(ev.AcceptTask(task))
-    world.run()
-    add_rows(world, small)
-    return watch_task(world, task, small[0], lambda wait: add_rows(world, large))
+
+    def finish(wait):
+        for release in finish_comparing:
+            release(wait)
+
+    return watch_task(world, task, small[0], finish)
 
 
 @produces(WaitCause.NO_POLICY, RemedyKind.RENEW, then=WaitCause.NO_POLICY)

@@ -112,12 +112,12 @@ def test_shorter_lines_are_padded_only_if_their_last_cell_is_absent(tmp_path, n_
 
 def test_running_forecast_follows_the_longer_lines(tmp_path, monkeypatch):
     monkeypatch.setattr(forecast_reports, "open_built_in_task", lambda card: card)
+    monkeypatch.setattr(forecast_jobs, "open_served_task", lambda job: job.card)
     path = tmp_path / "log.csv"
     lines = format_lines(range(600), "iso") + format_lines(range(600, 1200), "iso", ",231.2")
     path.write_text("time,power\n" + lines)
     job = ComputeForecast(TASK, str(path), {})
-    settings = {"card": TASK, "source": str(path), "map": {}}
-    outputs, _ = forecast_jobs.run_job("forecasts.compute", b"", settings, {})
+    outputs, _ = forecast_jobs.compute_forecast(job, {}, None)
     live = forecast_reports.LiveForecast(job, outputs["tail"])
     with path.open("a") as file:
         file.write(format_lines([1200], "iso", ",231.2"))
