@@ -1,5 +1,5 @@
 # A Chinwag peer. See docs/guides/service.md.
-FROM python:3.13-slim
+FROM python:3.14-slim
 COPY . /source
 RUN pip install --no-cache-dir /source \
     && useradd --create-home chinwag \

@@ -26,7 +26,9 @@ PIP := -m pip install --disable-pip-version-check
 # Most modules of the tools are never imported, so they are compiled on demand.
 tools = $(if $(shell command -v uv),uv pip install --python $(1)/bin/python,$(1)/bin/python $(PIP) --no-compile) \
 	--constraint constraints.txt
-VERSIONS := 3.11 3.12 3.13 3.14
+VERSIONS := 3.14 3.15
+# TenSEAL, ONNX Runtime, TensorFlow and Atheris have no wheels for Python 3.15, so the environments use this version.
+PREFERRED := python$(shell cat .python-version)
 # GATE=1 restricts a suite to its part of the gate, as in `make lan GATE=1`.
 SELECT := $(if $(GATE),-m 'not full_run')
 PYTEST := .venv/bin/python -m pytest -q --durations=5
@@ -45,16 +47,12 @@ export PYTHONDONTWRITEBYTECODE :=
 # The matrices are small, so BLAS threads would only compete with other tests.
 quick slow slow-% lan page unit-% same-bytes soak scenarios conformance mutants fuzz: export OPENBLAS_NUM_THREADS := 1
 
-# The oldest Python other than that of .venv is tested with the lowest library versions that setup.cfg allows.
-LOWEST = $(firstword $(filter-out $(shell .venv/bin/python -c 'import sys; print("%d.%d" % sys.version_info[:2])'),$(VERSIONS)))
-lowest = sed -n '/^install_requires/,/^units =/s/^ *\([a-z-]*\)>=\([0-9.]*\).*$$/\1==\2/p' setup.cfg
-
 # Find the first interpreter on PATH that runs, is recent enough and has venv. A name alone may be an inactive shim.
 working = $(shell for p in $$(type -ap $(1)); do \
-	"$$p" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo "$$p" && break; done)
+	"$$p" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null && echo "$$p" && break; done)
 
-# Other Pythons repeat the unit tests with the oldest and the newest libraries. The core is covered there by same-bytes.
-# The gate tests only the oldest libraries, on the code that depends on them most.
+# Other Pythons repeat the unit tests. The core is covered there by same-bytes.
+# The gate repeats only the code that depends on the interpreter and its libraries most.
 UNITS := tests/protocol $(if $(GATE),tests/peer/learning tests/peer/tabular tests/peer/links,tests/peer --ignore=tests/peer/core)
 CONFORMANCE := tests/conformance/test_daemon.py tests/interop
 WITHOUT_SUITES := $(addprefix --ignore=,tests/lan tests/page $(CONFORMANCE))
@@ -104,7 +102,7 @@ docs: .venv/docs
 typing: .venv/tools
 	@printf '%s\n' win32 darwin | $(IDLE) xargs -P 2 -I SYSTEM .venv/bin/mypy --platform SYSTEM --cache-dir .mypy_cache/SYSTEM
 
-ESLINT := eslint@9.39.1 @eslint/js@9.39.1 globals@16.5.0 eslint-plugin-es-x@8.7.0 eslint-plugin-compat@6.0.2
+ESLINT := eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0 eslint-plugin-es-x@10.1.0 eslint-plugin-compat@7.0.2
 
 eslint:
 	@npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/eslint $(ESLINT)
@@ -149,7 +147,7 @@ conformance: .venv/tools
 	@.venv/bin/chinwag conformance matrix build/conformance/*.json --html build/conformance/matrix.html
 
 versions: .venv/tools
-	@$(MAKE) $(addprefix unit-,$(if $(GATE),$(LOWEST),$(VERSIONS)))
+	@$(MAKE) $(addprefix unit-,$(VERSIONS))
 	@$(MAKE) same-bytes
 
 $(VERSIONS:%=unit-%): unit-%: .venv/tools
@@ -158,12 +156,12 @@ $(VERSIONS:%=unit-%): unit-%: .venv/tools
 	elif [ -z "$(call working,python$*)" ]; then \
 		echo "Python $*: skipped because it is not installed"; \
 	else \
-		$(MAKE) .venv-$*/tools && echo "Python $*: unit tests$(if $(filter $*,$(LOWEST)), with the oldest libraries)" && HYPOTHESIS_PROFILE=few .venv-$*/bin/python -m pytest -q -m 'not slow' $(UNITS); \
+		$(MAKE) .venv-$*/tools && echo "Python $*: unit tests" && HYPOTHESIS_PROFILE=few .venv-$*/bin/python -m pytest -q -m 'not slow' $(UNITS); \
 	fi
 
-# A seed must give identical bytes on every Python and hash seed. The lowest numpy is excluded because it may round differently.
+# A seed must give identical bytes on every Python and hash seed.
 same-bytes: .venv/tools
-	@.venv/bin/python tests/scenarios/same_bytes.py .venv/bin/python $$(for v in $(filter-out $(LOWEST),$(VERSIONS)); do \
+	@.venv/bin/python tests/scenarios/same_bytes.py .venv/bin/python $$(for v in $(VERSIONS); do \
 		[ -e .venv-$$v/tools ] && .venv-$$v/bin/python -c '' 2>/dev/null && echo .venv-$$v/bin/python; done)
 
 SEEDS ?= $(if $(GATE),0-1 1000-1001 2000 3000 4000-4002 5000,0-34 42 89 98 117 1000-1018 1033 2000-2007 3000-3009 4000-4019 4037 4041 4104 4106 4128 4166 5000-5007 5010 5019)
@@ -209,8 +207,8 @@ clean:
 
 # PYTHON names the preferred interpreter.
 .venv/bin/python:
-	@python="$(call working,$(PYTHON) python3 python3.14 python3.13 python3.12 python3.11)"; \
-	if [ -z "$$python" ]; then echo "Chinwag needs Python 3.11 or newer, with venv (on Debian: apt install python3-venv)."; exit 1; fi; \
+	@python="$(call working,$(PYTHON) $(PREFERRED) python3 python3.15)"; \
+	if [ -z "$$python" ]; then echo "Chinwag needs Python 3.14 or newer, with venv. See docs/guides/install.md."; exit 1; fi; \
 	"$$python" -m venv .venv || { rm -rf .venv; exit 1; }
 
 .venv/installed: setup.cfg pyproject.toml | .venv/bin/python
@@ -231,8 +229,6 @@ clean:
 .venv-examples/tools: constraints.txt setup.cfg pyproject.toml | .venv/bin/python
 	@echo "Installing into .venv-examples" >&2
 	@.venv/bin/python -m venv .venv-examples
-	@# PyTorch always comes from pip, which may be configured to find the much smaller CPU build.
-	@.venv-examples/bin/python $(PIP) --no-compile --no-deps $$(grep -o 'torch==.*' setup.cfg)
 	@$(call tools,.venv-examples) --editable '.[examples]'
 	@touch $@
 
@@ -252,6 +248,5 @@ $(VERSIONS:%=.venv-%/bin/python): .venv-%/bin/python:
 
 $(VERSIONS:%=.venv-%/tools): .venv-%/tools: constraints.txt setup.cfg pyproject.toml | .venv-%/bin/python
 	@echo "Installing into .venv-$*" >&2
-	@$(if $(filter $*,$(LOWEST)),$(lowest),:) > .venv-$*/constraints
-	@$(call tools,.venv-$*) --constraint .venv-$*/constraints --editable '.[units]'
+	@$(call tools,.venv-$*) --editable '.[units]'
 	@touch $@

@@ -11,9 +11,9 @@ from typing import Final
 from peer.text.errors import ControlError, Exit
 from peer.text.install_advice import format_install_command
 
-FLOWER_VERSION: Final = "1.42"
+FLOWER_VERSION: Final = "1.47"
 
-FLOWER_REQUIREMENT: Final = "flwr>=1.42,<1.43"
+FLOWER_REQUIREMENT: Final = "flwr>=1.47,<1.48"
 """The requirement of the `flower` extra."""
 
 

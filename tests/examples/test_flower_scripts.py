@@ -330,5 +330,5 @@ def test_flower_that_cannot_be_imported_gets_advice(tmp_path):
     ]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert "1.7.0 is installed" in result.stderr
-    assert "flwr>=1.42" in result.stderr
+    assert "flwr>=1.47" in result.stderr
     assert "Traceback" not in result.stderr
