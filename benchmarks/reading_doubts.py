@@ -52,7 +52,7 @@ def count_doubts(path: str) -> None:
         try:
             card = create_card(path, list(frame.columns))
             rows = read_study_rows(card, path, {}, settles=True)
-        except (DataError, StudyError):
+        except DataError, StudyError:
             continue
         subtotals = [note for note in rows.notes if "subtotal" in note]
         counts["readable"] += 1
@@ -78,7 +78,7 @@ def count_third_codes(path: str) -> None:
                     card = create_card(path, [])
                 frames.append(read_study_rows(card, path, {}, settles=True).frame)
             schema = LocalStudy(card, frames).schema
-        except (DataError, StudyError):
+        except DataError, StudyError:
             continue
         warnings = list(
             map(describe_third_code, find_third_codes(schema, list_binary_columns(frames[0])))

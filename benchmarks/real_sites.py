@@ -165,7 +165,7 @@ def score_variants(table: SiteTable, model: str, seed: int) -> list[tuple[float,
     models = [[each.get(name) for each in variants] for name in VARIANTS]
     trains, tests = zip(*sites, strict=True)
     models.append(fit_clusters(task, trains))
-    columns = [list(map(Predictions.from_model, each, tests)) for each in models]
+    columns = [list(map(Predictions.from_model, each, tests, strict=True)) for each in models]
     columns += [
         predict_baseline(name, len(task.target.classes), trains, tests) for name in BASELINES
     ]

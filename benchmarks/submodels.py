@@ -82,7 +82,7 @@ def _measure_clusters(data: Dataset, clusters: int | None, privacy: str) -> dict
     models = fit_clusters(data.task, data.batches, clusters, privacy)
     name = f"--clusters {clusters or 'auto'}"
     return {
-        name: fmean(map(Model.score, models, data.site_tests)),
+        name: fmean(map(Model.score, models, data.site_tests, strict=True)),
         f"{name} recovery": _measure_recovery(models),
     }
 

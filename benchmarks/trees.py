@@ -262,7 +262,9 @@ def measure_sites(names: Sequence[str], splits: int) -> Lines:
             results.append(
                 [
                     100
-                    * real_sites.score_sites(list(map(Predictions.from_model, models, tests)))[0]
+                    * real_sites.score_sites(
+                        list(map(Predictions.from_model, models, tests, strict=True))
+                    )[0]
                     for models in candidates
                 ]
             )

@@ -64,7 +64,7 @@ def _is_numeric(column: Any) -> bool:
         return False
     try:
         _to_floats(column)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return True
 
@@ -265,7 +265,7 @@ class FrameReader:
         if form is None:
             try:
                 return _to_floats(X[name])
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 form = _infer_text_formats(X, [str(name)])[1][str(name)]
         cells = _to_cells(X[name])
         values, invalid = form.parse(cells)

@@ -257,7 +257,7 @@ class VerticalTask:
             return "\n".join(
                 map(escape_unprintable, format_vertical_task(_PLAIN_TEXT, self._refresh()))
             )
-        except (VerticalTaskError, TimeoutError):
+        except VerticalTaskError, TimeoutError:
             return f"VerticalTask({self._task.name!r})"
 
     def _report_card(self, options: Mapping[str, Any]) -> None:

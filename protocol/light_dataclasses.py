@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 __all__ = ["dataclass"]
 
-NEWEST_TESTED_PYTHON: Final = (3, 13)
+NEWEST_TESTED_PYTHON: Final = (3, 15)
 """Deferring the methods sets a private attribute of the class. Later versions and other
 interpreters get the standard decorator.
 """

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 from enum import IntEnum
-from typing import ClassVar, Final, TypeVar
+from typing import ClassVar, Final
 
 from .light_dataclasses import dataclass
 from .secagg.groups import MAX_BITS
@@ -503,10 +503,8 @@ OPTIONAL: Final[dict[int, type[Message]]] = {
 EXTENSION_MESSAGES: Final[dict[int, type[Message]]] = {}
 """Optional messages that other modules declare with `register_message`, by frame type."""
 
-M = TypeVar("M", bound=Message)
 
-
-def register_message(kind: type[M]) -> type[M]:
+def register_message[M: Message](kind: type[M]) -> type[M]:
     """Register an optional message class, so that connections can send and decode it. Use this as
     the outermost class decorator.
     """

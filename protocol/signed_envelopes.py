@@ -63,7 +63,7 @@ def open_card(kind: str, card: bytes) -> tuple[PeerId, bytes]:
     try:
         key, signer = _parse_signer(signed.key)
         key.verify(signed.signature, _build_signing_input(kind, signed.body))
-    except (BadKey, InvalidSignature):
+    except BadKey, InvalidSignature:
         raise BadSignature(f"not a {kind} signed by its author") from None
     return signer, signed.body
 

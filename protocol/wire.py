@@ -15,7 +15,7 @@ import math
 import unicodedata
 from dataclasses import field, fields
 from enum import StrEnum
-from typing import Any, ClassVar, NoReturn, Protocol, TypeVar
+from typing import Any, ClassVar, NoReturn, Protocol
 
 import msgpack
 
@@ -29,11 +29,6 @@ allow 1,024.
 MAX_NODES = 16_384
 """Maximum values per structure. A task with 1,024 columns needs about 8,000. Decoded empty arrays
 take 70 times their wire size.
-"""
-
-UNICODE_15_CONTROLS = frozenset(map(chr, range(0x13439, 0x13440)))
-"""Format controls added in Unicode 15.0. Python 3.11 does not know them, but all peers must
-validate text identically.
 """
 
 U64 = 2**64 - 1
@@ -173,11 +168,7 @@ class Text:
         if not value.isascii():
             if not unicodedata.is_normalized("NFC", value):
                 raise NotCanonical(f"{where}: text is not in Unicode form NFC")
-            if any(
-                unicodedata.category(c) in ("Cc", "Cf", "Cs", "Zl", "Zp")
-                or c in UNICODE_15_CONTROLS
-                for c in value
-            ):
+            if any(unicodedata.category(c) in ("Cc", "Cf", "Cs", "Zl", "Zp") for c in value):
                 raise OutOfBounds(f"{where}: control characters are not allowed in text")
         elif not value.isprintable():
             raise OutOfBounds(f"{where}: control characters are not allowed in text")
@@ -284,9 +275,6 @@ class Structure:
         return pack(_to_plain(self))
 
 
-S = TypeVar("S", bound=Structure)
-
-
 @dataclass(frozen=True, slots=True)
 class _FieldTable:
     """The cached field declarations of a Structure subclass."""
@@ -327,7 +315,7 @@ def _get_field_table(structure: type[Structure]) -> _FieldTable:
     return _FIELD_TABLES[structure]
 
 
-def decode(structure: type[S], data: bytes) -> S:
+def decode[S: Structure](structure: type[S], data: bytes) -> S:
     """Decode a structure. Raises a WireError subclass unless `data` is exactly its canonical
     encoding.
     """
@@ -337,7 +325,7 @@ def decode(structure: type[S], data: bytes) -> S:
     return value
 
 
-def build(structure: type[S], fields: dict[str, Any]) -> S:
+def build[S: Structure](structure: type[S], fields: dict[str, Any]) -> S:
     """Construct a structure from unpacked msgpack fields. Raises WireError if they are invalid."""
     return _build(structure, fields, structure.__name__)
 
@@ -449,7 +437,7 @@ def _check_depth(value: Any) -> None:
             raise TooDeep(f"more than {MAX_DEPTH} levels")
 
 
-def _build(structure: type[S], mapping: dict[str, Any], where: str) -> S:
+def _build[S: Structure](structure: type[S], mapping: dict[str, Any], where: str) -> S:
     if mapping.keys() != _get_field_table(structure).names:
         if unknown := mapping.keys() - _get_field_table(structure).names:
             raise UnknownKey(f"{where}: {min(unknown)[:40]!r}")

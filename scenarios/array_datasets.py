@@ -264,7 +264,9 @@ def _draft_task(cell: Cell, features: Array, n_classes: int, names: tuple[str, .
     if cell.model.train is None and n_classes > MAX_CLASSES:
         raise ScenarioError(f"[data] source: {model} takes at most {MAX_CLASSES} classes.")
     has_missing = [bool(count) for count in np.isnan(features).sum(axis=0)]
-    columns = tuple(map(Column, names or [f"x{k}" for k in range(len(has_missing))], has_missing))
+    columns = tuple(
+        map(Column, names or [f"x{k}" for k in range(len(has_missing))], has_missing, strict=False)
+    )
     classes: tuple[str, ...] = ()
     if model in CLASSIFIERS:
         classes = tuple(map(str, range(min(max(n_classes, 2), MAX_CLASSES))))

@@ -59,7 +59,7 @@ def read_npz(path: Path) -> NamedArrays:
     except OSError as error:
         message = f"[data] source: {path} cannot be read: {error.strerror or error}."
         raise ScenarioError(message) from None
-    except (ValueError, EOFError, zipfile.BadZipFile, zlib.error):
+    except ValueError, EOFError, zipfile.BadZipFile, zlib.error:
         raise ScenarioError(
             f"[data] source: {path} is damaged, or holds Python objects, which are never loaded.",
             "save arrays of numbers with numpy.savez, and pad sequences to one length",

@@ -14,13 +14,11 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkstemp
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from peer.home.file_locks import acquire_file_lock
-
-T = TypeVar("T")
 
 LOCK_TIMEOUT_S: Final = 2_000_000.0
 """The wait for another worker's baseline. It is close to the longest that SQLite allows."""
@@ -35,7 +33,7 @@ class BaselineCache:
 
     folder: Path | None = None
 
-    def compute(self, name: str, inputs: object, function: Callable[[], T], kind: Any) -> T:
+    def compute[T](self, name: str, inputs: object, function: Callable[[], T], kind: Any) -> T:
         """Return the result of `function`, of the type `kind`. It is called only once for each
         `name` and representation of `inputs`.
         """

@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from statistics import fmean
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 
@@ -37,8 +37,6 @@ from .scenario import Cell, Split, build_world, partition_dataset
 from .server_baselines import Cohort, LearningCurve, run_fedavg, run_scaffold, schedule_cohorts
 from .settings import BaselineName
 from .sim.inputs_and_results import World
-
-T = TypeVar("T")
 
 PeerScores = tuple[float | None, ...]
 
@@ -75,7 +73,7 @@ class BaselineSelection:
     cache: BaselineCache
     parameters: Mapping[str, Any] = field(default_factory=dict)
 
-    def compute(
+    def compute[T](
         self, name: BaselineName, kind: Any, function: Callable[[], T], *inputs: object
     ) -> T | None:
         """Return the result of `function`, of the type `kind`, or None if it is not selected.

@@ -17,7 +17,6 @@ user namespaces.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import json
 import os
 import shutil
@@ -444,17 +443,6 @@ def _probe_support() -> str | None:
 
 # The keeper process
 
-CLONE_NEWUSER = 0x1000_0000
-CLONE_NEWNET = 0x4000_0000
-
-
-def _unshare(flags: int) -> None:
-    # os.unshare requires Python 3.12.
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.unshare(flags):
-        code = ctypes.get_errno()
-        raise OSError(code, f"unshare: {os.strerror(code)}")
-
 
 def _kill_process(pid: int) -> None:
     if sys.platform != "linux":
@@ -467,7 +455,7 @@ def _become_root() -> None:
     if sys.platform != "linux":
         raise OSError("User namespaces need Linux.")
     user, group = os.geteuid(), os.getegid()
-    _unshare(CLONE_NEWUSER)
+    os.unshare(os.CLONE_NEWUSER)
     Path("/proc/self/setgroups").write_text("deny")
     Path("/proc/self/uid_map").write_text(f"0 {user} 1")
     Path("/proc/self/gid_map").write_text(f"0 {group} 1")
@@ -477,15 +465,17 @@ def _make_namespaces(count: int) -> tuple[list[int], bool]:
     """Create `count` network namespaces with loopback up. Return their file descriptors and whether
     a user namespace was needed.
     """
+    if sys.platform != "linux":
+        raise OSError("Network namespaces need Linux.")
     has_user_namespace = False
     try:
-        _unshare(CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNET)
     except PermissionError:
         _become_root()
         has_user_namespace = True
     namespaces = []
     for _ in range(count):
-        _unshare(CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNET)
         for name, value in SYSCTLS.items():
             with contextlib.suppress(FileNotFoundError):  # a kernel without IPv6
                 Path("/proc/sys", name).write_text(value)

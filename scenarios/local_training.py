@@ -342,7 +342,7 @@ class UserTraining(LocalTraining):
         value = score.call(self._scored_model, features, target)
         try:
             return float(value)
-        except (TypeError, ValueError, RuntimeError):
+        except TypeError, ValueError, RuntimeError:
             raise ScenarioError(
                 f"{score.label} must return one number, not {type(value).__name__}.", CODE_HINT
             ) from None

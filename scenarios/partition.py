@@ -18,7 +18,7 @@ every machine.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -27,7 +27,6 @@ from peer.learning.encoded_dataset import Rows
 
 Indices = NDArray[np.intp]
 Floats = NDArray[np.float64]
-Site = TypeVar("Site", str, int)
 
 KINDS: Final = ("iid", "dirichlet", "shards", "quantity", "features", "files")
 
@@ -83,7 +82,7 @@ def partition_rows(
     return _enforce_min_size(shares, min_rows)
 
 
-def group_by_site(sites: Iterable[Site]) -> dict[Site, Indices]:
+def group_by_site[Site: (str, int)](sites: Iterable[Site]) -> dict[Site, Indices]:
     """Map each site name to its row indices, given one name per row. Raise `TooFewRows` if sites
     average fewer than two rows.
 

@@ -366,7 +366,7 @@ def load_cell(folder: Path, key: tuple[str, int]) -> CellResult | None:
     try:
         result = msgspec.json.decode((directory / "result.json").read_bytes(), type=CellResult)
         return _with_samples((result,), (directory / "metrics.csv").read_text("utf-8"))[0]
-    except (OSError, msgspec.DecodeError, ValueError):
+    except OSError, msgspec.DecodeError, ValueError:
         return None
 
 

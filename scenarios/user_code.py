@@ -166,7 +166,7 @@ def hash_inputs(cells: Sequence[Cell]) -> str:
     for reference, function in cells[0].functions.items():
         try:
             parts.append(inspect.getsource(function).encode())
-        except (OSError, TypeError):
+        except OSError, TypeError:
             # The function was typed at a prompt, or is another kind of callable.
             parts.append(reference.encode())
     if not parts:

@@ -107,7 +107,7 @@ def test_cited_python_names_resolve(document: str) -> None:
 def exists(name: str) -> bool:
     try:
         resolve_name(name)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return False
     return True
 

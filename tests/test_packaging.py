@@ -99,7 +99,7 @@ def test_wheel_declares_name_license_and_entry_point(wheel: Path) -> None:
         text = archive.read(metadata).decode()
         assert f"\nName: chinwag\nVersion: {chinwag.__version__}\n" in text
         assert "\nLicense-Expression: Apache-2.0\n" in text
-        assert "\nRequires-Python: >=3.11\n" in text
+        assert "\nRequires-Python: >=3.14\n" in text
         assert archive.read(entry_points).decode().split() == [
             "[console_scripts]",
             "chinwag",
@@ -159,19 +159,20 @@ def test_declared_dependencies_match_imports() -> None:
 def test_requirements_have_only_lower_bounds() -> None:
     extras = METADATA["options.extras_require"]
     required = METADATA["options"]["install_requires"].strip().splitlines()
-    lines = [*required, *extras["units"].split(), *extras["test"].split()]
+    lines = [*required, *extras["units"].strip().splitlines(), *extras["test"].split()]
     # aiomqtt 3 drops MQTT 3.1.1, and the MQTT session uses private names of paho.
     lines = [line for line in lines if line not in ("chinwag[sql]", "chinwag[units]")]
     assert [line for line in lines if not re.fullmatch(r"[a-z-]+>=[\d.]+", line)] == [
         "aiomqtt>=2.5.1,<3",
         'cryptography<49; sys_platform == "darwin" and platform_machine == "x86_64"',
-        "paho-mqtt>=2.1,<2.3",
-        'tzdata>=2025.2; sys_platform == "win32"',
+        "paho-mqtt>=2.2,<2.3",
+        'tzdata>=2026.6; sys_platform == "win32"',
+        'onnxruntime>=1.32; python_version < "3.15"',
     ]
 
 
 def test_constraints_pin_tools_but_no_library_of_the_product() -> None:
-    """A pinned library would conflict with the lowest versions that `make versions` installs."""
+    """A pinned library would hide what its next release breaks for users."""
     pinned = set(re.findall(r"^([\w-]+)==", (ROOT / "constraints.txt").read_text(), re.MULTILINE))
     requirements = [METADATA["options"]["install_requires"]]
     requirements += [

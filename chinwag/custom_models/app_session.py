@@ -187,7 +187,7 @@ class AppSession:
             time.sleep(0.002)
         try:
             return Step(*unpack_step(path.read_bytes(), verify=is_replay))
-        except (FileNotFoundError, WireError):
+        except FileNotFoundError, WireError:
             raise ControlError(
                 f"Step {self.number + 1} cannot be replayed. It is damaged, or the run has outgrown its store.",
                 "to download it again, run `chinwag leave TASK --erase` and accept the task again",

@@ -12,11 +12,9 @@ import math
 from collections.abc import Iterable, Iterator, Sequence, Sized
 from contextlib import suppress
 from statistics import fmean
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 from peer.client.model_adapters import ModelError
-
-Batch = TypeVar("Batch")
 
 MIN_SIZE_RATIO: Final = 3.0
 """Ratio between a device's examples and the others' mean above which whole epochs do harm."""
@@ -39,7 +37,7 @@ REPEATED_BATCHES_WARNING: Final = (
 )
 
 
-class BatchCycle(Generic[Batch]):
+class BatchCycle[Batch]:
     """An endless iterator over a loader, which it starts again at the end of each pass.
 
     Unlike `itertools.cycle`, it keeps no batches, and a loader that shuffles does so in each pass.
@@ -97,7 +95,7 @@ class BatchCycle(Generic[Batch]):
         )
 
 
-def _separate_workers(loader: Iterable[Batch]) -> Iterable[Batch]:
+def _separate_workers[Batch](loader: Iterable[Batch]) -> Iterable[Batch]:
     """Return a loader whose passes no other loop over `loader` can disturb.
 
     A PyTorch loader with persistent workers has a single iterator, which every loop resets. A copy
@@ -116,7 +114,7 @@ def is_progress_bar(loader: object) -> bool:
     return package == "tqdm" and getattr(loader, "iterable", None) is not None
 
 
-def advance_progress_bar(bar: Any, batches: Iterator[Batch]) -> Iterator[Batch]:
+def advance_progress_bar[Batch](bar: Any, batches: Iterator[Batch]) -> Iterator[Batch]:
     """Yield `batches`, and count each one on the tqdm progress bar `bar`."""
     for batch in batches:
         yield batch

@@ -37,7 +37,6 @@ from protocol.wire import WireError
 from .equal_steps import (
     REPEATED_BATCHES_WARNING,
     UNEQUAL_EPOCHS_WARNING,
-    Batch,
     BatchCycle,
     advance_progress_bar,
     compute_size_ratio,
@@ -212,7 +211,7 @@ class Round:
         """
         self.state = "open"
 
-    def batches(self, loader: Iterable[Batch], steps: int) -> Iterator[Batch]:
+    def batches[Batch](self, loader: Iterable[Batch], steps: int) -> Iterator[Batch]:
         """Return the next `steps` batches of a loader, or of any other iterable.
 
         A round continues where the last one stopped, and the loader is started again whenever it
@@ -825,7 +824,7 @@ def _convert_metrics(metrics: Mapping[str, Any], examples: int) -> dict[str, tup
                 float(value.item() if hasattr(value, "item") else value),
                 max(operator.index(count), 1),
             )
-        except (TypeError, ValueError, RuntimeError):
+        except TypeError, ValueError, RuntimeError:
             raise ModelError(
                 f"The metric {name!r} must be a number, or a pair of a number and an example count."
             ) from None

@@ -73,9 +73,9 @@ class UpdateEncoder:
             # Single means are often near zero, whereas every variance is a divisor.
             is_variance = self.card_layout.tensors[index].role == "variance"
             if is_variance:
-                small = values.min()
+                small = float(values.min())
             else:
-                small = np.median(values[values > 0]) if values.any() else np.inf
+                small = float(np.median(values[values > 0])) if values.any() else np.inf
             if steps[index] > RELATIVE_TOLERANCE * small + ABSOLUTE_TOLERANCE:
                 name = self._get_name(block.start + int(values.argmin()))
                 self.reporter.warn(

@@ -80,7 +80,7 @@ class _Range(TypedDict):
 def _parse_range(pair: Any) -> _Range:
     try:
         low, high = (None, None) if pair is None else map(float, pair)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise ValueError(f"a range is a pair of numbers (low, high), not {pair!r}") from None
     return {"low": low, "high": high}
 

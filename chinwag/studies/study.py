@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import wraps
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -44,11 +44,9 @@ from .study_results import PlanResults, RegressionResult, StudyResult
 __all__ = ["Study", "StudyError"]
 
 Names = str | Sequence[str]
-T = TypeVar("T")
-Result = TypeVar("Result", bound=StudyResult)
 
 
-def _accept_event_value(method: Callable[..., T]) -> Callable[..., T]:
+def _accept_event_value[T](method: Callable[..., T]) -> Callable[..., T]:
     """Let the keyword `event` name a value, as `--event` does, if the event's column is given by
     position.
     """
@@ -379,7 +377,7 @@ class Study:
         with _convert_control_errors():
             return PlanResults(run_plan(read_plan(plan), target), writer)
 
-    def _ask(
+    def _ask[Result: StudyResult](
         self,
         result_type: type[Result],
         kind: str,
@@ -432,7 +430,7 @@ def _to_list(names: Names | None) -> list[str]:
     return [names] if isinstance(names, str) else [] if names is None else list(names)
 
 
-def _convert(fields: dict[str, Any], schema: type[T]) -> T:
+def _convert[T](fields: dict[str, Any], schema: type[T]) -> T:
     try:
         return msgspec.convert(
             msgspec.to_builtins(fields, enc_hook=lambda value: value.tolist()), schema

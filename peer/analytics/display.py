@@ -96,7 +96,7 @@ def format_estimate(
 
 
 def _format_row(names: Sequence[str], cells: Sequence[Cell]) -> list[str]:
-    return list(map(_format_named, names, format_inference(names, cells, DIGITS)))
+    return list(map(_format_named, names, format_inference(names, cells, DIGITS), strict=False))
 
 
 def _format_named(name: str, cell: Cell) -> str:
@@ -243,7 +243,7 @@ def _list_table_one_cells(answer: Answer) -> list[tuple[str, str, str]]:
     overall = answer.get_section(OVERALL)
     for row in answer.table:
         group = list(map(format_cell, row[2 : answer.keys]))
-        heading = ", ".join(map(_format_level, variables, group)) or "all"
+        heading = ", ".join(map(_format_level, variables, group, strict=False)) or "all"
         headings[", ".join(group)] = heading
         by_variable.setdefault(format_cell(row[0]), []).extend(
             _format_summary([*row[:2], *row[answer.keys :]], heading)

@@ -34,7 +34,8 @@ def count_labels(frame: Frame) -> dict[str, dict[str, int]]:
         codes = frame.values[name]
         counts = np.bincount(codes[~np.isnan(codes)].astype(np.int64), minlength=len(labels))
         counted[name] = {
-            labels[index]: int(counts[index]) for index in np.argsort(-counts, kind="stable")
+            labels[index]: int(counts[index])
+            for index in np.argsort(-counts, kind="stable").tolist()
         }
     return counted
 

@@ -364,7 +364,7 @@ def _load_kit(folder: Path) -> Kit:
     try:
         secret = json.loads((folder / SEED_FILE).read_text(encoding="utf-8"))
         return Kit(int(secret["now"]), bytes.fromhex(secret["seed"]))
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         remedy = f"chinwag conformance prepare {shlex.quote(str(folder))}"
         raise ControlError(
             f"No target was prepared in {folder}: {SEED_FILE} is missing or damaged.",

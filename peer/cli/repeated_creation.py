@@ -141,7 +141,7 @@ def _load_digests(home: Path, activity: Activity) -> dict[str, str] | None:
     for each in (activity.id, *activity.description.get("former_ids", ())):
         try:
             return dict(json.loads((home / FOLDER / f"{each}.json").read_bytes()))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
     return None
 

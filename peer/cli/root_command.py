@@ -411,7 +411,7 @@ def run(arguments: Sequence[str] | None = None, more: Mapping[str, str] | None =
             redirect_command(argv)
         outcome = chinwag.main(argv, prog_name="chinwag", standalone_mode=False, obj=settings)
         sys.stdout.flush()
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         return Exit.INTERRUPTED
     except BrokenPipeError:
         return _handle_broken_pipe()

@@ -160,7 +160,7 @@ def _list_modes(origin: SourceLike) -> list[int]:
     try:
         files = [0] if origin == "-" else list_files(location) or [location]
         modes = [os.stat(file).st_mode for file in files]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return [0o600]
     return [mode for mode in modes if stat.S_ISREG(mode) or stat.S_ISDIR(mode)]
 

@@ -8,14 +8,12 @@ view keeps the JSON value intact for `--json`. The routes in `routes.py` return 
 from __future__ import annotations
 
 import json
-from typing import Any, TypeVar
+from typing import Any
 
 from ..text.errors import ControlError, Exit
 
-Response = TypeVar("Response")
 
-
-def decode_response(value: object, schema: type[Response]) -> Response:
+def decode_response[Response](value: object, schema: type[Response]) -> Response:
     """Convert a JSON response to its schema. Raise ControlError if it does not fit, as when an
     older daemon is still running.
     """

@@ -6,7 +6,7 @@ test compares this table with the server's routes.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal
 
 from ..local_api.api_client import (
     CALL_TIMEOUT_S,
@@ -62,10 +62,8 @@ if TYPE_CHECKING:
     from ..web.routes.taught_classes import ClassList
     from ..web.teaching import Taught
 
-Response = TypeVar("Response")
 
-
-class Route(Generic[Response]):
+class Route[Response]:
     """A route of the REST API, whose type argument is the schema of its response.
 
     Each `{}` in `path` stands for a name or an id. `timeout_s` is the default timeout.

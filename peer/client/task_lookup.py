@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from ..local_api.api_client import Control, match_tasks
 from ..text.errors import ControlError, Exit
@@ -23,8 +23,6 @@ if TYPE_CHECKING:
     from ..schemas.responses import TaskStatus
     from ..schemas.study_schemas import StudySummary
     from ..web.routes.disclosure_approvals import OpenApproval
-
-Entry = TypeVar("Entry", "TaskSummary", "TaskStatus", "StudySummary", "OpenApproval")
 
 
 def open_task(card: bytes) -> Task | UnsupportedTask:
@@ -226,14 +224,18 @@ def fetch_task(control: Control, name: str) -> TaskSummary:
     return find_task(routes.TASKS.call(control).tasks, name)
 
 
-def match_entries(entries: Sequence[Entry], reference: str) -> list[Entry]:
+def match_entries[Entry: ("TaskSummary", "TaskStatus", "StudySummary", "OpenApproval")](
+    entries: Sequence[Entry], reference: str
+) -> list[Entry]:
     """Return the entries of a listing that a name or id prefix refers to (see `match_tasks`)."""
     descriptions = [unwrap_response(entry) for entry in entries]
     matches: list[Entry] = view_response(match_tasks(descriptions, reference))
     return matches
 
 
-def find_task(tasks: Sequence[Entry], name: str) -> Entry:
+def find_task[Entry: ("TaskSummary", "TaskStatus", "StudySummary", "OpenApproval")](
+    tasks: Sequence[Entry], name: str
+) -> Entry:
     """Find a task, study or approval request in a listing by name or id prefix. Raise ControlError
     unless exactly one matches.
     """

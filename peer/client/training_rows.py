@@ -109,7 +109,7 @@ def count_training_rows(
             target.name for target in (stored.task.target, *(stored.task.extra_targets or ()))
         ]
         train = split.select_target(stored.task, targets.index(loaded.task.target.name)).train
-    except (ControlError, ConfigError, DataError, ValueError):
+    except ControlError, ConfigError, DataError, ValueError:
         # The model does not come from this device's rows.
         return 0
     if source == stored.table.source:

@@ -359,7 +359,7 @@ def check(
                 before, row.line
             )
             is_valid &= not is_sum or (line["since"], line["end"]) == (since.hex(), before.hex())
-        except (ValueError, KeyError, TypeError, AttributeError):
+        except ValueError, KeyError, TypeError, AttributeError:
             is_valid = False
         if not is_valid:
             raise AuditLogError(

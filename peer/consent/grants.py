@@ -188,7 +188,7 @@ class Grant:
                 standing=terms.get("standing", ""),
                 standing_until=standing_until,
             )
-        except (ValueError, KeyError, TypeError, IndexError):
+        except ValueError, KeyError, TypeError, IndexError:
             return DAMAGED
 
 

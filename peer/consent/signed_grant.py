@@ -126,7 +126,7 @@ class SignedGrant:
             public_key(bytes.fromhex(fields["key"])).verify(
                 self.signature, SIGNATURE_PREFIX + self.text
             )
-        except (ValueError, KeyError, TypeError, BadKey, InvalidSignature):
+        except ValueError, KeyError, TypeError, BadKey, InvalidSignature:
             return None
         return fields
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from protocol.custom_models.messages import CONTROL_VARIATES, PACED_GOSSIP, PRECISE_ROUNDS
 from protocol.custom_models.reduce_scatter import DIRECT_ROUNDS
 from protocol.media_preprocessing import MEDIA_2
@@ -17,8 +15,6 @@ from .events import Action, ExtensionCommand, Seconds, Trained
 from .jobs import Job, JobResult
 from .overlay.connection_table import Link
 from .protocol_extension import Extension, NodeContext
-
-E = TypeVar("E", bound=Extension)
 
 
 class ExtensionRouter:
@@ -70,7 +66,7 @@ class ExtensionRouter:
         """Return True if a protocol extension is using its connection to a peer."""
         return any(peer in extension.pinned for extension in self._all)
 
-    def get(self, kind: type[E]) -> E:
+    def get[E: Extension](self, kind: type[E]) -> E:
         """Return this node's instance of an extension class."""
         extension = self._by_name[kind.name]
         assert isinstance(extension, kind)

@@ -8,7 +8,7 @@ only the daemon requests in `model_jobs.py` and `peer/worker/requests.py`.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -35,10 +35,7 @@ class JobResult(Struct, frozen=True):
         return values
 
 
-R_co = TypeVar("R_co", bound=JobResult, covariant=True)
-
-
-class Job(Struct, Generic[R_co], frozen=True):
+class Job[R: JobResult](Struct, frozen=True):
     """Base class of the requests to the trainer."""
 
 
@@ -193,7 +190,7 @@ class AlgorithmFailed(JobResult, frozen=True):
     reason: str
 
 
-class AlgorithmJob(Job[NextStep | AlgorithmFailed | R_co], frozen=True, kw_only=True):
+class AlgorithmJob[R: JobResult](Job[NextStep | AlgorithmFailed | R], frozen=True, kw_only=True):
     """Start a multi-step algorithm, or resume it with the array `total` after `step` sums."""
 
     session: bytes

@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from protocol.cards.tasks import Task
 
-from .jobs import Job, JobResult, R_co
+from .jobs import Job, JobResult
 
 Values = Mapping[str, str | float | None]
 """Values entered by the user, keyed by source column name."""
@@ -38,13 +38,13 @@ class Serving(Struct, frozen=True):
         return digest if self.use in ("shared", "local") else f"{digest} rules 2"
 
 
-class ModelQuery(Job[R_co], frozen=True, kw_only=True):
+class ModelQuery[R: JobResult](Job[R], frozen=True, kw_only=True):
     """Base class of the uses of a model. `target` selects one of several targets."""
 
     target: str | None = None
 
 
-class UseModel(Job[R_co], frozen=True):
+class UseModel[R: JobResult](Job[R], frozen=True):
     """Answer a query with the model in the arrays `statistics/…` and `weights/…`.
 
     If the served model `is_stored`, the trainer answers from its file and loads no rows.
@@ -52,7 +52,7 @@ class UseModel(Job[R_co], frozen=True):
 
     card: bytes
     serving: Serving
-    query: ModelQuery[R_co]
+    query: ModelQuery[R]
     is_stored: bool = False
 
 

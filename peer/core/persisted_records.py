@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import field
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -59,7 +59,7 @@ class KeepResult:
     facts: Mapping[str, Any]
 
 
-Record: TypeAlias = HoldState | KeepResult
+type Record = HoldState | KeepResult
 """A write of one part of a task."""
 
 
@@ -296,7 +296,7 @@ class AddScore:
     now: float
 
 
-StoredRecord: TypeAlias = (
+type StoredRecord = (
     HoldState
     | KeepResult
     | Prepare

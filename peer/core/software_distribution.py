@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import field
-from typing import Final, TypeVar
+from typing import Final
 
 from protocol.light_dataclasses import dataclass
 from protocol.messages import Message
@@ -45,8 +45,6 @@ REPLY_TIMEOUT_S: Final = 30.0
 
 RETRY_S: Final = 120.0
 """Time before a neighbour that failed to supply a wheel is asked for it again."""
-
-M = TypeVar("M", bound=SoftwareFields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +123,7 @@ class Releases(Extension):
         self._jobs: set[tuple[type[ReleaseJob], LinkId]] = set()
         self._due: float | None = None
 
-    def add_software(self, members: list[M]) -> list[M]:
+    def add_software[M: SoftwareFields](self, members: list[M]) -> list[M]:
         """Add to each member's description the version, platform and Python version that it last
         reported, or None.
         """

@@ -142,7 +142,7 @@ class AppendTracker:
         try:
             is_appended = self._follow_files()
             is_appended &= self._sweep()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             is_appended = not self._files
             self._files = {}
         if not is_appended:

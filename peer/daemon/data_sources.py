@@ -305,7 +305,7 @@ class DataSources:
             if (content := self._home.config.read_bytes()) != self._parsed[0]:
                 self._parsed = content, load_config(self._home)
             return self._parsed[1]
-        except (ConfigError, OSError):
+        except ConfigError, OSError:
             return self.config
 
     def _save(self, config: Config, **changed: Any) -> None:

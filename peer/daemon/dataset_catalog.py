@@ -17,7 +17,7 @@ from protocol.studies.study_definition import StudyCard
 from protocol.vertical import VERTICAL
 
 from ..core.events import Event, ExtensionCommand, MergeBudgets, RowsChanged, TaskId
-from ..core.jobs import Job, R_co
+from ..core.jobs import Job, JobResult
 from ..core.node import Node
 from ..core.privacy_budgets import PrivacyBudgets
 from ..core.studies.coordinator import Studies
@@ -55,7 +55,7 @@ from .data_sources import DataSources
 class RunFileJob(Protocol):
     """A function that runs a job in the trainer. It raises ControlError if the job fails."""
 
-    async def __call__(self, job: Job[R_co]) -> R_co: ...
+    async def __call__[R: JobResult](self, job: Job[R]) -> R: ...
 
 
 class UseFields(TypedDict):

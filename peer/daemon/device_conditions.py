@@ -89,7 +89,7 @@ def is_metered() -> bool | None:
         output = subprocess.run(
             METERED_QUERY, capture_output=True, text=True, timeout=QUERY_TIMEOUT_S, check=False
         ).stdout
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     return METERED.get(output.strip())
 

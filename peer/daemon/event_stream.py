@@ -51,7 +51,7 @@ class EventRing:
         self._is_closed = True
         self._wake()
 
-    async def follow(self, after: int | None) -> AsyncGenerator[bytes, None]:
+    async def follow(self, after: int | None) -> AsyncGenerator[bytes]:
         """Yield server-sent events with ids above `after` until the buffer is closed. If `after` is
         None, yield only new events.
         """

@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from ..core.events import Connected, Disconnected, Event, LinkId, Received
 
@@ -39,10 +39,8 @@ MAX_DOUBLINGS: Final = 64.0
 than old costs down.
 """
 
-A = TypeVar("A")
 
-
-class Inbox(Generic[A]):
+class Inbox[A]:
     """An event queue that shares processing time fairly among connections.
 
     Connections for which the `is_awaited` callback returns True are served first.

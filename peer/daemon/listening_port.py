@@ -66,6 +66,6 @@ def _is_port_configured(home: Home) -> bool:
     """Return False only if config.toml is known to leave the port at its default."""
     try:
         document = tomllib.loads(home.config.read_text(encoding="utf-8-sig"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return True
     return "port" in document.get("peer", {})

@@ -28,7 +28,7 @@ from protocol.membership.recovery import refound_network
 from .. import __version__
 from ..background_loops import list_failing_loops, start_loop
 from ..core.events import Address, AddressSource, Event, Notify, TaskId
-from ..core.jobs import Job, JobFailed, R_co, RowsOpened
+from ..core.jobs import Job, JobFailed, JobResult, RowsOpened
 from ..core.model_jobs import ModelQuery
 from ..core.node import Node
 from ..core.overlay.member_fields import NeighbourFields
@@ -342,9 +342,9 @@ class Daemon:
             await self._feeds.catch_up(jobs.find_source(task))
         await jobs.read_source(task)
 
-    async def ask_model(
-        self, task: TaskId, query: ModelQuery[R_co], *, is_published: bool = False
-    ) -> R_co | None:
+    async def ask_model[R: JobResult](
+        self, task: TaskId, query: ModelQuery[R], *, is_published: bool = False
+    ) -> R | None:
         """Answer a query with a task's current model, or return None if there is no model yet. An
         answer that `is_published` goes to somebody else. Raises ControlError on failure.
         """
@@ -361,7 +361,7 @@ class Daemon:
         """The current forecasts of this device's forecast tasks."""
         return self._active_runtime.jobs.forecasts
 
-    async def read_file(self, job: Job[R_co]) -> R_co:
+    async def read_file[R: JobResult](self, job: Job[R]) -> R:
         """Run a job that belongs to no task, such as inspecting a file, and return its result.
 
         Raises ControlError if the file is unusable.
@@ -573,7 +573,7 @@ class Daemon:
             await self._start_runtime(
                 port if settings.peer.port == previous.peer.port else settings.peer.port
             )
-        except (ControlError, ConfigError):
+        except ControlError, ConfigError:
             self.sources.config = previous
             await self._start_runtime_or_exit(port)
             raise
@@ -719,7 +719,7 @@ class Daemon:
             self._running.result()
 
 
-def _unwrap_result(result: R_co | JobFailed) -> R_co:
+def _unwrap_result[R: JobResult](result: R | JobFailed) -> R:
     """Return the result of a trainer job, or raise its error as a ControlError."""
     if isinstance(result, JobFailed):
         raise ControlError(result.error, result.next, Exit(result.exit))

@@ -19,7 +19,7 @@ from ..core.events import (
     Train,
     Trained,
 )
-from ..core.jobs import Job, JobFailed, JobResult, LoadRows, R_co, RowsOpened
+from ..core.jobs import Job, JobFailed, JobResult, LoadRows, RowsOpened
 from ..core.model_jobs import (
     CompareVariants,
     ExportModel,
@@ -255,9 +255,9 @@ class TrainerJobs:
             await self.read_appended_rows()
         return cast("RowsOpened | JobFailed", result.result)
 
-    async def ask_model(
-        self, task: TaskId, query: ModelQuery[R_co], *, is_published: bool = False
-    ) -> R_co | JobFailed | None:
+    async def ask_model[R: JobResult](
+        self, task: TaskId, query: ModelQuery[R], *, is_published: bool = False
+    ) -> R | JobFailed | None:
         """Answer a query with a task's current model, or return None if there is no model yet.
 
         An export, and the published answer to a row that others chose, can reveal the rows behind a
@@ -294,7 +294,7 @@ class TrainerJobs:
             notes.append(EARLIER_REVISION_NOTE)
         if index and index.problem:
             notes.append(describe_fallback(index.variant, index.problem))
-        return cast("R_co | JobFailed", _annotate(response.result, notes, version))
+        return cast("R | JobFailed", _annotate(response.result, notes, version))
 
     def _count_kept_model(self, task: TaskId, query: ModelQuery[Any]) -> ModelQuery[Any]:
         """Give the export of a kept model its own numbers of devices and rows, and its version."""
@@ -369,10 +369,10 @@ class TrainerJobs:
         # An owner who teaches in the page expects answers before the examples suffice for a sum.
         return None if find_embedding(participation.task) is None else {}
 
-    async def read_file(self, job: Job[R_co]) -> R_co | JobFailed:
+    async def read_file[R: JobResult](self, job: Job[R]) -> R | JobFailed:
         """Run a job that belongs to no task, such as inspecting a file, and return its result."""
         response = await self._run_job(Train(NO_TASK, job))
-        return cast("R_co | JobFailed", response.result)
+        return cast("R | JobFailed", response.result)
 
     def _get_forecast_inputs(self, task: TaskId) -> ForecastInputs:
         task = self._find_served_task(task)

@@ -187,11 +187,11 @@ class DemoPeer:
         """
         try:
             line = (self.home / "daemon.log").read_text("utf-8", "replace").strip().splitlines()[-1]
-        except (OSError, IndexError):
+        except OSError, IndexError:
             return "its log is empty."
         try:
             return str(json.loads(line)["error"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return line[:300]
 
 
@@ -350,7 +350,7 @@ class DemoNetwork:
             self._pooled = None
             try:
                 self.pooled = float(json.loads(output)["pooled"])
-            except (ValueError, KeyError):
+            except ValueError, KeyError:
                 self.pooled = None
 
     def poll_final(self) -> None:

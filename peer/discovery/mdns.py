@@ -325,7 +325,7 @@ class Discovery:
         try:
             for announcing in await self._multicast.update(sources, self._describe):
                 self._spawn(announcing)
-        except (Error, OSError, RuntimeError):
+        except Error, OSError, RuntimeError:
             return False
         self._finish_announcement()
         return True

@@ -63,7 +63,7 @@ set.
 
 MAX_PLAUSIBLE_TIME = datetime(2100, 1, 1, tzinfo=UTC).timestamp()
 
-MIN_PYTHON = (3, 11)
+MIN_PYTHON = (3, 14)
 
 DAY_S = 86_400
 

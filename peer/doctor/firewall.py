@@ -87,7 +87,7 @@ def run_tool(argv: Sequence[str]) -> str | None:
             env=environment,
             stdin=subprocess.DEVNULL,
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     if result.returncode != 0:
         return None

@@ -81,7 +81,7 @@ def evaluate_nft(
     """
     try:
         objects = json.loads(ruleset)["nftables"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return {"the ruleset": "unknown"}
     tables: dict[tuple[str, str], dict[str, list[Any]]] = {}
     for rule in (o["rule"] for o in objects if "rule" in o):

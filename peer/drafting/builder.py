@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -43,9 +43,6 @@ PER_COLUMN_MODELS: Final = (
     "categories",
 )
 """The exact models whose statistics have no products of two columns."""
-
-Bounded = TypeVar("Bounded", NewColumn, NewTarget)
-S = TypeVar("S", bound=msgspec.Struct)
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +178,7 @@ def _set_options(schema: NewTask, options: TaskOptions) -> NewTask:
     return request
 
 
-def _replace_given(record: S, **values: Any) -> S:
+def _replace_given[S: msgspec.Struct](record: S, **values: Any) -> S:
     """Return a copy of `record` with those of the values that are not None."""
     return replace(record, **{name: value for name, value in values.items() if value is not None})
 
@@ -229,7 +226,9 @@ def _are_gaps_cheap(request: NewTask, columns: Sequence[NewColumn]) -> bool:
     return len(columns) <= MAX_NULLABLE_COLUMNS or (has_few_sums and not request.clusters)
 
 
-def _set_range(value: Bounded, ranges: Mapping[str, tuple[float, float]]) -> Bounded:
+def _set_range[Bounded: (NewColumn, NewTarget)](
+    value: Bounded, ranges: Mapping[str, tuple[float, float]]
+) -> Bounded:
     if value.name not in ranges:
         return value
     low, high = ranges[value.name]

@@ -356,7 +356,7 @@ def _apply(operation: str, operands: Sequence[Floats]) -> Floats:
         return np.where((first == decisive) | (last == decisive), decisive, undecided)
     with np.errstate(all="ignore"):
         result = {**COMPARISONS, **FUNCTIONS}[operation](*operands) + 0.0
-    return np.where(~is_missing & (np.abs(result) <= NUMBER.high), result, np.nan)
+    return np.asarray(np.where(~is_missing & (np.abs(result) <= NUMBER.high), result, np.nan))
 
 
 def add_derived_variables(

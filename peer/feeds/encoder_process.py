@@ -53,7 +53,7 @@ class EncoderProcess:
             try:
                 async with asyncio.timeout(TIMEOUT_S):
                     answer = await self._exchange(request)
-            except (OSError, msgspec.DecodeError):
+            except OSError, msgspec.DecodeError:
                 self._stop()
                 raise ControlError(
                     "The process that encodes examples ended unexpectedly.",

@@ -96,7 +96,7 @@ def parse_payload(data: bytes) -> Payload:
     text = STRING_OR_NON_FINITE.sub(lambda match: match["string"] or "null", text)
     try:
         document = json.loads(text, parse_int=str, parse_float=str, strict=False)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return Payload(skipped=["invalid JSON"])
 
     records = [document]

@@ -185,7 +185,7 @@ class Feed:
         path = self.folder / SETTINGS_FILE
         try:
             settings: Settings = msgspec.json.decode(path.read_bytes(), type=Settings)
-        except (OSError, msgspec.MsgspecError):
+        except OSError, msgspec.MsgspecError:
             raise ControlError(
                 f"{path} cannot be read.", "chinwag data add URL --name NAME --replace", Exit.FAILED
             ) from None
@@ -201,7 +201,7 @@ class Feed:
         """Return the stored state, or an empty one if there is none."""
         try:
             return msgspec.json.decode((self.folder / STATE_FILE).read_bytes(), type=FeedState)
-        except (OSError, msgspec.MsgspecError):
+        except OSError, msgspec.MsgspecError:
             return FeedState()
 
     def save_state(self, state: FeedState) -> None:

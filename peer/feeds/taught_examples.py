@@ -174,7 +174,7 @@ class TaughtExamples:
             return {}
         try:
             return msgspec.json.decode(path.read_bytes(), type=dict[str, str | None])
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             raise DataError(f"{path} cannot be read.", "repair or delete it") from None
 
     def rename_source_labels(

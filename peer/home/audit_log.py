@@ -81,7 +81,7 @@ def write(database: sqlite3.Connection, sent: AuditEntry) -> None:
                 number += 1
                 previous_hash = _append_summary(database, number, first, previous_hash, sent.at)
                 first = number + 1
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             first = number + 1
     line = sent.line(number + 1, first)
     database.execute(
@@ -164,7 +164,7 @@ def read_audit_log(folder: Path, last: int = 0) -> AuditReport:
                     "SELECT line FROM sent ORDER BY n DESC LIMIT ?", (last,)
                 )
             ]
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise StoreError("The audit log is damaged.", "chinwag audit verify") from None
         grants = _load_grant_terms(database, {line["grant"] for line in lines if "grant" in line})
         return {

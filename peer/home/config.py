@@ -322,7 +322,7 @@ def save_config(home: Home, config: Config) -> None:
     try:
         text = toml.edit_document(home.config.read_bytes().decode("utf-8-sig"), tables)
         round_trips = _parse_config(tomllib.loads(text)) == config
-    except (OSError, ValueError, KeyError, toml.SettingError):
+    except OSError, ValueError, KeyError, toml.SettingError:
         round_trips = False
     # The owner may keep the file elsewhere, behind a symbolic link.
     path = home.config.resolve()

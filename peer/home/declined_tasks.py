@@ -42,7 +42,7 @@ class DeclinedRequests:
         try:
             content = json.loads(self._file.read_bytes())
             self.tasks, self.authors = dict(content["tasks"]), dict(content["authors"])
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             self.tasks, self.authors = {}, {}  # The owner will be prompted again.
 
     def __bool__(self) -> bool:

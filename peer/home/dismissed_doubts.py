@@ -31,7 +31,7 @@ class DismissedDoubts:
         try:
             content = self._file.read_bytes()
             self._doubts = msgspec.json.decode(content, type=dict[str, list[Doubt]])
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return  # The doubts are shown again.
 
     def __bool__(self) -> bool:

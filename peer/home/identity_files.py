@@ -183,7 +183,7 @@ def _read_history(path: Path) -> tuple[tuple[bytes, ...], tuple[FormerMembership
         memberships = tuple(
             FormerMembership(*map(bytes.fromhex, chain)) for chain in history["memberships"]
         )
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise _identity_error(f"{path} does not hold the history of a recovered network.") from None
     return networks, memberships
 
@@ -210,7 +210,7 @@ def _read_key(path: Path) -> Ed25519PrivateKey:
 
     try:
         key = load_pem_private_key(_read(path).encode(), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         key = None
     if not isinstance(key, Ed25519PrivateKey):
         raise _identity_error(f"{path} does not hold an Ed25519 key without a passphrase.")

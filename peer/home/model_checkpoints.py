@@ -72,7 +72,7 @@ def read_checkpoint(
             return None
         # The checksum does not cover the size of the progress, so decoding can still fail.
         return Checkpoint(decode(Progress, progress), state.reshape(rows, -1))
-    except (FileNotFoundError, struct.error, WireError):
+    except FileNotFoundError, struct.error, WireError:
         return None
 
 

@@ -129,7 +129,7 @@ def load_brokers(home: Path) -> tuple[BrokerSettings, ...]:
         return msgspec.json.decode((home / FILE).read_bytes(), type=tuple[BrokerSettings, ...])
     except FileNotFoundError:
         return ()
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         raise ConfigError(f"{home / FILE} cannot be read.", f"delete it; then {EXAMPLE}") from None
 
 

@@ -42,5 +42,5 @@ def owns_all_devices(home: Home) -> bool:
         network = (home.path / FILE_NAME).read_bytes()
         is_same_network = network == load_identity(home).network.hex().encode()
         return is_same_network and load_config(home).peer.default_updates == UPDATES
-    except (OSError, NoPeerHere):
+    except OSError, NoPeerHere:
         return False

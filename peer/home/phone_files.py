@@ -18,7 +18,7 @@ def read_phone_port(home: Path) -> int | None:
     try:
         stored = json.loads((home / SESSIONS_FILE).read_bytes())
         return int(stored["port"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

@@ -133,7 +133,7 @@ class ServedFile:
         try:
             content = self.path.read_bytes()
             index = msgspec.json.decode(read_metadata(content)[INDEX], type=ServedIndex)
-        except (OSError, ValueError, KeyError, TypeError, msgspec.DecodeError):
+        except OSError, ValueError, KeyError, TypeError, msgspec.DecodeError:
             return None
         blank = content.replace(index.checksum.encode(), BLANK_CHECKSUM.encode(), 1)
         if hashlib.sha256(blank).hexdigest() != index.checksum:
@@ -163,7 +163,7 @@ class ServedFile:
         try:
             with np.load(io.BytesIO(self._locate(suffix).read_bytes())) as archive:
                 return dict(archive)
-        except (OSError, ValueError, EOFError, zipfile.BadZipFile):
+        except OSError, ValueError, EOFError, zipfile.BadZipFile:
             return {}
 
     def write_arrays(self, suffix: str, arrays: Mapping[str, Any]) -> None:

@@ -39,5 +39,5 @@ def load_setup_record(home: Path) -> SetupRecord | None:
     """Return the stored record, or None if there is none or it is damaged."""
     try:
         return msgspec.json.decode((home / FILE).read_bytes(), type=SetupRecord)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return None

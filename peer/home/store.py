@@ -368,7 +368,7 @@ class Store:
             for name in self._files - {name for (name,) in self._database.execute(query)}:
                 (self._home.tensors / name).unlink(missing_ok=True)
                 self._files.discard(name)
-        except (OSError, sqlite3.Error):
+        except OSError, sqlite3.Error:
             pass
 
 

@@ -20,7 +20,7 @@ def load_threshold_classes(home: Path) -> dict[str, str]:
     """Return the classes by their tasks' keys in config.toml. Lost ones are inferred again."""
     try:
         return msgspec.json.decode((home / FILE_NAME).read_bytes(), type=dict[str, str])
-    except (OSError, ValueError, msgspec.DecodeError):
+    except OSError, ValueError, msgspec.DecodeError:
         return {}
 
 

@@ -11,7 +11,7 @@ import re
 import tomllib
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
-from typing import Any, Literal, TypeVar, get_args, get_origin
+from typing import Any, Literal, get_args, get_origin
 
 import msgspec
 
@@ -28,9 +28,6 @@ class Table(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
 
-T = TypeVar("T", bound=Table)
-
-
 class SettingError(Exception):
     """A validation error at one key of a table, or in the table as a whole if `key` is None."""
 
@@ -43,7 +40,7 @@ class SettingError(Exception):
 # Validation
 
 
-def parse_table(path: Path, parsed: Any, kind: type[T]) -> T:
+def parse_table[T: Table](path: Path, parsed: Any, kind: type[T]) -> T:
     """Validate a parsed TOML table against the schema class `kind`, and return an instance of it.
 
     Raises SettingError. `path` is the table's name in error messages, such as ("task", "pumps").

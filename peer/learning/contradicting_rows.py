@@ -104,7 +104,7 @@ class _EarlierModel:
         return cls(means, coef, offset, float(loss), float(np.mean(np.square(Y - offset))))
 
     def predict(self, X: Floats) -> Floats:
-        return self.offset + (X - self.means) @ self.coef
+        return np.asarray(self.offset + (X - self.means) @ self.coef)
 
     def mark_mispredicted(self, X: Floats, Y: Floats) -> NDArray[np.bool_]:
         predicted = self.predict(X)

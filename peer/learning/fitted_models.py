@@ -211,7 +211,9 @@ class Linear(Classifier):
     intercept: Floats
 
     def decision(self, X: Floats) -> Floats:
-        return np.where(self.is_known, self.filled(X) @ self.coef.T + self.intercept, -np.inf)
+        return np.asarray(
+            np.where(self.is_known, self.filled(X) @ self.coef.T + self.intercept, -np.inf)
+        )
 
     def arrays(self) -> dict[str, Floats]:
         # A plug-in's subclass may add fields that are no parameters.
@@ -256,7 +258,7 @@ class Regression(Model):
     intercept: Floats
 
     def predict(self, X: Floats) -> NDArray[Any]:
-        return self.filled(X) @ self.coef + self.intercept
+        return np.asarray(self.filled(X) @ self.coef + self.intercept)
 
     def arrays(self) -> dict[str, Floats]:
         return {"fill": self.fill, "coef": self.coef, "intercept": self.intercept}

@@ -179,7 +179,7 @@ def tie_groups(keys: NDArray[np.intp], groups: NDArray[Any]) -> NDArray[np.intp]
     index = np.unique(groups, return_inverse=True)[1]
     smallest = np.full(len(keys), np.iinfo(np.intp).max)
     np.minimum.at(smallest, index, keys)
-    return smallest[index]
+    return np.asarray(smallest[index])
 
 
 def mark_common_rows(rows: Rows) -> NDArray[np.bool_]:

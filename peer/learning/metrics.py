@@ -143,7 +143,8 @@ def _score_classifier(
 
 
 def _average_defined(values: list[Floats]) -> Floats:
-    return np.asarray(np.nansum(values, axis=0) / np.isfinite(values).sum(axis=0))
+    stacked = np.asarray(values)
+    return np.asarray(np.nansum(stacked, axis=0) / np.isfinite(stacked).sum(axis=0))
 
 
 def _sum_by_score(

@@ -100,7 +100,8 @@ class Comparison:
         if not np.isfinite(deviations).any():
             return "unclear"
         n = min(self._rarest, self._n_units) if metric == "auc" else self._n_units
-        margin = (Z + 4.0 / n) * np.nanstd(deviations)  # The second term approximates Student's t.
+        # The second term approximates Student's t.
+        margin = (Z + 4.0 / n) * float(np.nanstd(deviations))
         # This is a continuity correction.
         margin += 1.0 / len(self.predictions[name].truth) if metric == "accuracy" else 0.0
         if metric == "rmse":

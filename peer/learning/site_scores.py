@@ -68,7 +68,7 @@ def decode_scores(array: Floats) -> list[SiteScores]:
             results.append(SiteScores(peer, Status(int(status))))
         elif 0 <= events <= rows:
             numbers = [math.nan if number == ABSENT else number for number in numbers]
-            estimates = map(Estimate, numbers[::2], numbers[1::2])
+            estimates = map(Estimate, numbers[::2], numbers[1::2], strict=False)
             results.append(
                 SiteScores(peer, Status.SCORED, Validation(int(rows), int(events), *estimates))
             )

@@ -7,11 +7,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from ..core.events import Address
-
-T = TypeVar("T")
 
 STAGGER_S: Final = 0.25
 """Seconds between the starts of two attempts, as RFC 8305 section 5 recommends."""
@@ -20,7 +18,7 @@ MAX_SPREAD_S: Final = 3.0
 """Seconds within which all attempts start, however many there are."""
 
 
-async def dial_concurrently(
+async def dial_concurrently[T](
     addresses: Sequence[Address],
     connect: Callable[[Address], Awaitable[T]],
     discard: Callable[[T], None],

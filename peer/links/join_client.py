@@ -358,7 +358,7 @@ async def _request_membership(
                     await link.writer.drain()
                 else:
                     joiner.connection_lost()
-    except (ssl.SSLError, ConnectionResetError, BrokenPipeError):
+    except ssl.SSLError, ConnectionResetError, BrokenPipeError:
         # A listener with no open invite rejects the connection in TLS, after the client's side of
         # the handshake has finished.
         joiner.connection_lost()

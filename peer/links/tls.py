@@ -78,11 +78,10 @@ def get_peer_certificate(tls: ssl.SSLObject, now: float) -> MemberCertificate | 
 
 def _are_issuers_in_force(tls: ssl.SSLObject, now: float) -> bool:
     """Check the dates of the authority and the root, which `NO_CHECK_TIME` skips too."""
-    # The method is public only from Python 3.13 on.
-    _, *issuers = tls._sslobj.get_verified_chain()  # type: ignore[attr-defined]
+    _, *issuers = tls.get_verified_chain()
     for issuer in issuers:
         try:
-            certificate = x509.load_pem_x509_certificate(issuer.public_bytes().encode("ascii"))
+            certificate = x509.load_der_x509_certificate(issuer)
         except (ValueError, x509.InvalidVersion) as error:  # OpenSSL is the more lenient parser.
             raise BadCertificate("the certificate of its inviter is malformed") from error
         begin = certificate.not_valid_before_utc.timestamp()

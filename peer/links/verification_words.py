@@ -56,7 +56,7 @@ def _hash_in_subprocess(ids: bytes) -> bytes:
         return subprocess.run(
             [sys.executable, "-IS", __file__], input=ids, capture_output=True, check=True
         ).stdout
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return _hash_ids(ids)
 
 

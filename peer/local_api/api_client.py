@@ -115,7 +115,7 @@ class Control:
             raise ControlError(
                 f"Cannot read {path}: {error.strerror}.", "chinwag doctor", Exit.NOT_RUNNING
             ) from None
-        except (ValueError, KeyError, TypeError, AttributeError):
+        except ValueError, KeyError, TypeError, AttributeError:
             raise ControlError(
                 f"{path} is damaged.", "chinwag stop, then chinwag start", Exit.NOT_RUNNING
             ) from None
@@ -231,7 +231,7 @@ class Control:
                 "chinwag doctor",
                 Exit.TIMEOUT,
             ) from None
-        except (MalformedMessage, json.JSONDecodeError):
+        except MalformedMessage, json.JSONDecodeError:
             raise _make_wrong_server_error() from None
         except OSError as error:
             raise ControlError(
@@ -341,7 +341,7 @@ def parse_error_response(status: int, raw: bytes) -> ControlError:
         fields = json.loads(raw)
         sentence = restore_message(str(fields["error"]), fields.get("details"))
         return ControlError(sentence, fields.get("next"), int(fields.get("exit") or Exit.FAILED))
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         pass
     if status in (401, 403):
         return ControlError(

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
-from typing import BinaryIO, Final, Generic, TypeVar
+from typing import BinaryIO, Final
 
 import numpy as np
 import soundfile
@@ -90,11 +90,8 @@ THUMBNAIL_SIDE: Final = 240
 Samples = NDArray[np.float32]
 
 
-Value = TypeVar("Value")
-
-
 @dataclass(frozen=True, slots=True)
-class Decoded(Generic[Value]):
+class Decoded[Value]:
     """An input for a network. `loss` says what it lacks of its example, if that is substantial."""
 
     value: Value

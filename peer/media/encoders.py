@@ -201,7 +201,7 @@ def load_encoder(folder: Path, embedding: Embedding) -> Encoder:
         check_self_contained(folder)
         try:
             return create(folder, version, uses_torch=False)
-        except (UnsupportedModelError, KeyError):  # Transformers has defaults for absent settings.
+        except UnsupportedModelError, KeyError:  # Transformers has defaults for absent settings.
             require_torch(embedding.encoder)
         return create(folder, version, uses_torch=True)
     except DataError:

@@ -58,9 +58,9 @@ def describe_indistinct(
     """
     size = min(len(vectors), MAX_COMPARED)
     sample = np.random.default_rng(0).choice(len(vectors), size, replace=False)
-    X = np.array([vectors[index] for index in sample], np.float32)
+    X = np.array([vectors[index] for index in sample.tolist()], np.float32)
     X /= np.linalg.norm(X, axis=1, keepdims=True).clip(1.0)
-    y = np.unique([labels[index] for index in sample], return_inverse=True)[1]
+    y = np.unique([labels[index] for index in sample.tolist()], return_inverse=True)[1]
     is_equal = X @ X.T > EQUAL_SIMILARITY
     is_confused = (is_equal & (y[:, None] != y)).any(axis=1)
     is_common = is_equal.sum(axis=1) > max(size / 2, 2)

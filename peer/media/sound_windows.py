@@ -31,7 +31,7 @@ def open_sound(content: Path | bytes) -> Iterator[soundfile.SoundFile]:
                 if sound.samplerate * sound.channels > MAX_SAMPLES_PER_S:
                     raise UnreadableError(f"has more than {MAX_SAMPLES_PER_S:,} samples per second")
                 yield sound
-        except (soundfile.SoundFileError, OSError):
+        except soundfile.SoundFileError, OSError:
             raise UnreadableError("is not a readable WAV, FLAC, OGG or MP3 file") from None
 
 
@@ -67,5 +67,5 @@ def measure_duration_s(content: Path | bytes) -> float | None:
     try:
         with open_example(content, "sound") as file:
             return float(soundfile.info(file).duration)
-    except (UnreadableError, soundfile.SoundFileError, OSError):
+    except UnreadableError, soundfile.SoundFileError, OSError:
         return None

@@ -336,7 +336,7 @@ class RelayCarrier:
         try:
             card = namespace.open(topic, message)
             peer, record = open_record(card)
-        except (BadMessage, WireError):
+        except BadMessage, WireError:
             return
         known = session.members.get(peer)
         now = self._wall()

@@ -18,7 +18,7 @@ import time
 from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import aiomqtt
 
@@ -31,8 +31,6 @@ from .mqtt_session import MAX_INFLIGHT, MqttSession, open_socket
 from .running_clients import running_clients
 from .send_window import SendWindow
 from .web_proxy import ProxyError
-
-T = TypeVar("T")
 
 NEEDS_SELECTOR_THREAD: Final = sys.platform == "win32"
 
@@ -268,7 +266,7 @@ class MqttClient:
         request.add_done_callback(self._requests.discard)
         return request
 
-    def _spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+    def _spawn[T](self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Run a coroutine on the event loop that does the MQTT I/O, which may be in another thread,
         and return a future for its result.
         """

@@ -177,7 +177,7 @@ def _connect_blocking(settings: BrokerSettings) -> BrokerSocket:
             sock,
             _MaskingWebSocket(sock, f"[{host}]" if ":" in host else host, port, True, path, None),
         )
-    except (WebsocketConnectionError, IndexError):
+    except WebsocketConnectionError, IndexError:
         sock.close()
         raise ValueError(
             UserMessage(f"it offers no WebSocket at {path}", cause="websocket")
@@ -221,7 +221,7 @@ def _create_tls_context(settings: BrokerSettings) -> ssl.SSLContext | None:
     if not settings.uses_tls:
         return None
     context = ssl.create_default_context(cafile=settings.authority)
-    # Python 3.13 demands extensions that certificates made by mosquitto-tls(7) lack. The chain, the
+    # Python demands extensions that certificates made by mosquitto-tls(7) lack. The chain, the
     # dates and the host name are verified without this flag too.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if settings.certificate is not None:

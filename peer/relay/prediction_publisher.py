@@ -28,7 +28,7 @@ import msgspec
 from ..background_loops import start_loop
 from ..consent.grants import PublishTarget
 from ..core.events import Publish, PublishToBroker, TaskId
-from ..core.jobs import JobFailed, R_co
+from ..core.jobs import JobFailed, JobResult
 from ..core.model_jobs import ModelQuery, NewestPredicted, PredictNewest, PredictRow
 from ..home.mqtt_settings import BrokerSettings
 from ..learning.forecasting.report import EncodedReport, EncodedSeries
@@ -77,9 +77,9 @@ class LocalRows(NamedTuple):
 class RunJob(Protocol):
     """A function that runs a trainer job with a task's model, or returns None if there is none."""
 
-    async def __call__(
-        self, task: TaskId, query: ModelQuery[R_co], /
-    ) -> R_co | JobFailed | None: ...
+    async def __call__[R: JobResult](
+        self, task: TaskId, query: ModelQuery[R], /
+    ) -> R | JobFailed | None: ...
 
 
 class PredictionPublishers:
@@ -518,7 +518,7 @@ class _TaskPublisher:
         """
         try:
             values = msgspec.json.decode(message, type=dict[str, str | int | float | None])
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             payload = format_withdrawal(INVALID_ROW_ERROR)
         else:
             payload = format_prediction(await self._owner.run_job(self._task, PredictRow(values)))

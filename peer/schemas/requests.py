@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta
@@ -150,10 +150,7 @@ class Newest(RequestModel, frozen=True):
     last: Annotated[int, Meta(ge=0, le=MAX_AUDIT_ENTRIES)] = 0
 
 
-B = TypeVar("B", bound=RequestModel)
-
-
-def parse_body(schema: type[B], data: bytes) -> B:
+def parse_body[B: RequestModel](schema: type[B], data: bytes) -> B:
     """Parse and validate a JSON request body, treating an empty body as `{}`. Raises ControlError
     if it is invalid.
     """

@@ -51,7 +51,7 @@ def import_bundle(cache: ReleaseCache, path: Path) -> None:
             own = [] if is_externally_managed() else select_wheels(manifest)
             for wheel in manifest.wheels if cache.trust.caches_all_platforms else own:
                 _copy_member(bundle, wheel, cache)
-    except (zipfile.BadZipFile, KeyError, EOFError, RuntimeError, ValueError):
+    except zipfile.BadZipFile, KeyError, EOFError, RuntimeError, ValueError:
         raise UpdateError(
             f"{path.name} was altered or damaged, or is not a release bundle.",
             "get a fresh copy of the bundle",

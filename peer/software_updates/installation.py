@@ -119,7 +119,7 @@ class Installation:
             return dict(json.loads(file.read_bytes())) if self.is_private else {}
         except FileNotFoundError:
             return {}
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise UpdateError(
                 f"{file} is damaged.", "delete it, then run chinwag update status"
             ) from None

@@ -35,7 +35,7 @@ def encode_key(key: Ed25519PrivateKey) -> bytes:
 def load_key(path: Path) -> Ed25519PrivateKey:
     try:
         key = load_pem_private_key(path.read_bytes(), None)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         key = None
     if not isinstance(key, Ed25519PrivateKey):
         raise UpdateError(
@@ -55,7 +55,7 @@ def inspect_wheel(path: Path) -> tuple[str, int]:
             store_format = re.search(
                 rb"^SCHEMA_VERSION\b.*= (\d+)", wheel.read("peer/home/database.py"), re.MULTILINE
             )
-    except (zipfile.BadZipFile, KeyError):
+    except zipfile.BadZipFile, KeyError:
         store_format = None
     if version is None or store_format is None:
         raise UpdateError(

@@ -132,7 +132,7 @@ def _is_close(expected: Any, actual: Any) -> bool:
     extra keys in `actual`.
     """
     if isinstance(expected, list) and isinstance(actual, list):
-        return len(expected) == len(actual) and all(map(_is_close, expected, actual))
+        return len(expected) == len(actual) and all(map(_is_close, expected, actual, strict=True))
     if isinstance(expected, dict) and isinstance(actual, dict):
         return all(_is_close(value, actual.get(name)) for name, value in expected.items())
     if isinstance(expected, float) and isinstance(actual, float):

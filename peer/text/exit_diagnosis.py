@@ -58,5 +58,5 @@ def _read_last_error(home: Path) -> tuple[str, str] | None:
     try:
         entry = json.loads(lines[-1])
         return str(entry["error"]).rstrip("."), str(entry.get("next") or "chinwag start")
-    except (IndexError, ValueError, KeyError, TypeError):
+    except IndexError, ValueError, KeyError, TypeError:
         return None

@@ -146,7 +146,7 @@ def _parse_times(
 def _load_timezone(name: str | None) -> tzinfo | None:
     try:
         return None if name is None else UTC if name.upper() == "UTC" else ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise DataError(
             f"The time zone {quote_cell(name or '')} is unknown.",
             "use a name such as Europe/Berlin",

@@ -5,7 +5,7 @@ another party or report progress.
 from __future__ import annotations
 
 from collections.abc import Generator
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -44,8 +44,7 @@ class Progress(NamedTuple):
     fraction: float = 0.0
 
 
-T = TypeVar("T")
-Steps = Generator[Call | Progress, bytes, T]
+type Steps[T] = Generator[Call | Progress, bytes, T]
 
 
 class StepError(Exception):
@@ -59,7 +58,7 @@ class StepError(Exception):
         self.status, self.message, self.remedy = status, message, remedy
 
 
-def require_state(state: T | None) -> T:
+def require_state[T](state: T | None) -> T:
     """Return `state`, a value kept in memory between protocol steps. Raises StepError if it is
     None, as it is after a restart.
     """

@@ -11,7 +11,7 @@ import io
 from collections.abc import Iterable
 from pathlib import Path
 from shlex import quote
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -22,8 +22,6 @@ from ..learning.errors import DataError
 from ..tabular.io.file_validation import source_id
 from .identifiers import hash_canonical
 from .protocol_generators import StepError
-
-T = TypeVar("T")
 
 
 class RecordFolder:
@@ -41,7 +39,7 @@ class RecordFolder:
         make_private_folder(self.path)
         write_atomic(self.path / name, msgspec.msgpack.encode(record, enc_hook=_encode_array))
 
-    def read(self, name: str, kind: type[T]) -> T:
+    def read[T](self, name: str, kind: type[T]) -> T:
         """Read the named msgpack file and decode it as type `kind`. Raises DataError if it is
         missing or corrupt.
         """
@@ -49,7 +47,7 @@ class RecordFolder:
             return msgspec.msgpack.decode(
                 (self.path / name).read_bytes(), type=kind, ext_hook=_decode_array
             )
-        except (FileNotFoundError, msgspec.DecodeError, ValueError):
+        except FileNotFoundError, msgspec.DecodeError, ValueError:
             raise DataError(
                 f"{self.path / name} is missing or damaged.",
                 "restore it from a backup, or create a new task",

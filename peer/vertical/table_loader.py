@@ -251,7 +251,7 @@ def read_identifier_list(source: str, name: str) -> list[str] | None:
             if header.casefold() == name.casefold():
                 return [line.strip().strip('"') for line in file if line.strip()]
             return None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

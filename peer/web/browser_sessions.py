@@ -191,7 +191,7 @@ def _read(path: Path) -> tuple[str, str, int]:
         if _is_secret(secret) and isinstance(port, int) and 0 < port < 65536:
             page_key = saved["key"] if _is_secret(saved.get("key")) else secrets.token_urlsafe(32)
             return secret, page_key, port
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         pass
     return secrets.token_urlsafe(32), secrets.token_urlsafe(32), 0
 

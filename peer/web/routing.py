@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar, get_type_hints
+from typing import TYPE_CHECKING, Any, get_type_hints
 from urllib.parse import unquote
 
 import msgspec
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 
 EndpointResult = ResponseModel | Mapping[str, Any] | Response
 Endpoint = Callable[..., Awaitable[EndpointResult]]
-B = TypeVar("B", bound=RequestModel)
 
 
 class ApiRoute(Route):
@@ -104,7 +103,7 @@ json_route = ApiRoute
 """The name used for `ApiRoute` in route tables, where nearly every route returns JSON."""
 
 
-async def read_json_body(request: Request, schema: type[B]) -> B:
+async def read_json_body[B: RequestModel](request: Request, schema: type[B]) -> B:
     """Read and validate the JSON request body. Raises ControlError if it is invalid."""
     assert request.state.route.takes is schema, (
         f"the route does not declare takes={schema.__name__}"
@@ -115,7 +114,7 @@ async def read_json_body(request: Request, schema: type[B]) -> B:
     return body
 
 
-def parse_query(request: Request, schema: type[B]) -> B:
+def parse_query[B: RequestModel](request: Request, schema: type[B]) -> B:
     """Parse the query string, ignoring undeclared parameters. Raises ControlError if it is
     invalid.
     """

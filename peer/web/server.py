@@ -287,5 +287,5 @@ class WebServer:
             if json.loads(self._path.read_bytes())["token"] == self.token:
                 self._path.unlink()
                 self._path.with_name("token").unlink()
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             pass

@@ -73,7 +73,7 @@ class ArrayPool:
         for path in folder.glob(f"*{SUFFIX}"):
             try:
                 self.arrays[path.stem] = _decode(path.read_bytes())
-            except (OSError, ValueError, struct.error, zlib.error):
+            except OSError, ValueError, struct.error, zlib.error:
                 continue
 
     def attach(self, reference: PooledArray) -> bool:
@@ -113,7 +113,7 @@ class ArrayPool:
         begin.
         """
         for name, pooled in self.arrays.items():
-            if len(pooled) == len(columns) and all(map(_begin_alike, pooled, columns)):
+            if len(pooled) == len(columns) and all(map(_begin_alike, pooled, columns, strict=True)):
                 return name
         return None
 

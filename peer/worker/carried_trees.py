@@ -26,7 +26,9 @@ def carry_trees(former: Task, statistics: Arrays, task: Task, rows: Rows) -> Arr
     """
     if not KINDS[task.model].is_boosted or not _only_adds_categories(former, task):
         return None
-    former_codes = list(map(_list_former_codes, list_features(former), list_features(task)))
+    former_codes = list(
+        map(_list_former_codes, list_features(former), list_features(task), strict=False)
+    )
     table = statistics["splits"][: int(statistics["length"])]
     splits = [_recode_split(row, former_codes[int(row[FEATURE])]) for row in table.tolist()]
     extended = build_table(splits, list_features(task))

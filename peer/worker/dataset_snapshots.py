@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, lru_cache, partial
 from pathlib import Path
-from typing import Any, Final, Literal, TypeVar, cast
+from typing import Any, Final, Literal, cast
 
 import msgspec
 import numpy as np
@@ -78,8 +78,7 @@ REREAD_ADVICE: Final = (
     "save the data file again, or restart Chinwag, so that the rows are read again"
 )
 
-T = TypeVar("T")
-Reader = Callable[[ReadSettings], tuple[T, Cells]]
+type Reader[T] = Callable[[ReadSettings], tuple[T, Cells]]
 """A function that loads the files named in the settings, and returns the data and the cells of its
 training rows.
 """
@@ -170,7 +169,7 @@ class SnapshotStore:
         self._histories: dict[str, bytes] = {}
         self._unsplit: set[bytes] = set()
 
-    def open(
+    def open[T](
         self, scope: bytes, settings: ReadSettings, read: Reader[T], *, keeps_reading: bool = False
     ) -> tuple[T, str]:
         """Snapshot and read the dataset of a task or study. Return the data and an id with which
@@ -381,7 +380,7 @@ class SnapshotStore:
     def _pack(self, columns: Sequence[WordColumn]) -> PackedArray:
         return join_columns(columns)
 
-    def _capture(
+    def _capture[T](
         self, own: SnapshotSettings, settings: ReadSettings, read: Reader[T]
     ) -> tuple[str, str, tuple[T, Cells]]:
         """Register a snapshot of a data source and load it with the callback `read`. Return (source
@@ -409,7 +408,7 @@ class SnapshotFolder(SnapshotStore):
         for path in sorted(folder.glob("*.view")):
             try:
                 view = msgspec.msgpack.decode(path.read_bytes(), type=View)
-            except (OSError, msgspec.DecodeError):
+            except OSError, msgspec.DecodeError:
                 continue  # `HistoryTracker` makes up for a missing view.
             if "holdout" in view.settings:
                 # Up to release 0.7.0, a task read its snapshots without clipping.
@@ -440,7 +439,7 @@ class SnapshotFolder(SnapshotStore):
         try:
             content = (self._folder / f"{name}.history").read_bytes()
             return zlib.decompress(content) if content.startswith(ZLIB_MAGIC) else content
-        except (FileNotFoundError, zlib.error):
+        except FileNotFoundError, zlib.error:
             return b""
         except OSError as error:
             raise DataError(
@@ -474,7 +473,7 @@ class SnapshotFolder(SnapshotStore):
         with self._report_write_errors():
             return self._pool.pack(columns)
 
-    def _capture(
+    def _capture[T](
         self, own: SnapshotSettings, settings: ReadSettings, read: Reader[T]
     ) -> tuple[str, str, tuple[T, Cells]]:
         sources = _select_files(own)
@@ -602,7 +601,7 @@ def _decompress_indices(column: CompressedColumn) -> Words:
     return np.asarray(column)
 
 
-def _read_by_rules(read: Reader[T], settings: ReadSettings) -> tuple[T, Cells]:
+def _read_by_rules[T](read: Reader[T], settings: ReadSettings) -> tuple[T, Cells]:
     """Call `read`, and tell it through the mapping if the rules of version 0.8 apply."""
     if settings.get("is_legacy"):
         settings = {**settings, "map": {**(settings.get("map") or {}), LEGACY_KEY: "yes"}}

@@ -101,7 +101,7 @@ class LiveForecast:
                 self._outlooks.compute,
                 is_copy=self._is_copy,
             )
-        except (FullReadNeeded, DataError):
+        except FullReadNeeded, DataError:
             return None
         return msgspec.json.encode(report)
 

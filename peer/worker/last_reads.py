@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -27,8 +27,6 @@ from .requests import ReadSettings
 
 SUFFIX: Final = ".read"
 
-T = TypeVar("T")
-
 
 class LastRead(msgspec.Struct, frozen=True):
     """A read that yielded enough rows. `settings` is a hash of the file names and the mapping, and
@@ -40,7 +38,7 @@ class LastRead(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class OpenedRows(Generic[T]):
+class OpenedRows[T]:
     """The data of a task or study, the number of rows that it would contribute, and their view if a
     snapshot was stored.
 
@@ -77,7 +75,7 @@ class LastReads:
             if read.view is not None and scope not in excluded
         ]
 
-    def open(
+    def open[T](
         self,
         scope: bytes,
         settings: ReadSettings,
@@ -117,7 +115,7 @@ class LastReads:
         )
         return self._fall_back(last, settings, open_rows, EmptyTable(message))
 
-    def _fall_back(
+    def _fall_back[T](
         self,
         last: LastRead,
         settings: ReadSettings,

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from datetime import timedelta, timezone, tzinfo
 from pathlib import Path
-from typing import Any, Final, TypeVar, get_origin
+from typing import Any, Final, get_origin
 
 import msgspec
 import numpy as np
@@ -30,8 +30,6 @@ NEWEST_PART_BYTES: Final = 64 * 1024 * 1024
 """The part that is read of a log beyond the size limit. It holds the two months that a forecast
 uses, at up to 750 bytes a minute.
 """
-
-T = TypeVar("T")
 
 
 def open_live_log(
@@ -63,7 +61,7 @@ def _measure_source(source: Source) -> int:
     try:
         files = list_files(source.path) or [source.path]
         return sum(measure_text_size(file) for file in files if file.is_file())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0  # The read reports the problem.
 
 
@@ -72,7 +70,7 @@ def encode_state(state: object) -> NDArray[np.uint8]:
     return np.frombuffer(msgspec.msgpack.encode(state, enc_hook=_encode_value), np.uint8)
 
 
-def decode_state(encoded: NDArray[Any], kind: type[T]) -> T:
+def decode_state[T](encoded: NDArray[Any], kind: type[T]) -> T:
     """Restore the result of `encode_state`."""
     return msgspec.msgpack.decode(encoded.data, type=kind, dec_hook=_decode_value)
 

@@ -76,7 +76,7 @@ class LivePrediction:
                 if added.lines:
                     self._newest.add(added, reader.inputs)
             predicted = predict_newest_row(self._served, reader, self._newest, self._tail.file)
-        except (FullReadNeeded, DataError):
+        except FullReadNeeded, DataError:
             return None
         last = self._last
         predicted = msgspec.structs.replace(

@@ -87,7 +87,7 @@ class RowPredictor:
                 raise DataError(f"There is no model of {self.task.name} on this device yet.")
             return {0: baseline}
         inputs = statistics, weights or {}
-        if not all(map(are_arrays_equal, self._model_inputs, inputs)):
+        if not all(map(are_arrays_equal, self._model_inputs, inputs, strict=True)):
             if self.task.extra_targets:
                 self._shared = select_models(self.task, statistics, self.train)
             else:

@@ -88,7 +88,7 @@ def load_row_hashes(home: Path, dataset_id: str) -> RowHashes | None:
     """
     try:
         values = np.frombuffer((home / FOLDER / dataset_id).read_bytes(), "<i8")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return RowHashes.from_values(values)
 

@@ -144,7 +144,7 @@ class LiveSeriesForecasts:
             return _encode_report(
                 self._task, [(series.name, live.forecast) for series, live in self._series.items()]
             )
-        except (FullReadNeeded, DataError):
+        except FullReadNeeded, DataError:
             return None
 
     def _read_new_lines(self) -> None:

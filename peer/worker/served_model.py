@@ -118,7 +118,7 @@ def store_served_model(
         content = _encode(served, index, report)
         _decode(served.task, content)
         file.write(content)
-    except (OSError, KeyError, TypeError, ValueError):
+    except OSError, KeyError, TypeError, ValueError:
         with suppress(OSError):
             file.delete()
 

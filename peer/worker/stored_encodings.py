@@ -46,7 +46,7 @@ def restore_encoding(home: Path, dataset: Dataset, source: Source) -> Source:
         samples = [cells]
         if files and dataset.encoding is None:
             samples = [sample_source(replace(source, location=str(file))) for file in files]
-    except (DataError, OSError, ValueError):
+    except DataError, OSError, ValueError:
         return _select(source, named)  # The job that reads the rows reports the problem.
     if dataset.encoding is None and not named:
         for sample in samples:

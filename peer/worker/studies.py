@@ -299,7 +299,7 @@ def _write_copy(path: Path, frame: Frame, keep: Collection[str]) -> None:
 def _read_copy(path: Path) -> Frame:
     try:
         return decode_frame(path.read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise DataError(
             "The study's copy of the rows is missing or damaged.", "chinwag study refresh"
         ) from None

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import asdict, replace
-from typing import Final, TypeVar
+from typing import Final
 
 from ..model_registry import KINDS
 from ..wire import OutOfBounds
 from .task_fields import Target
 from .task_record import TaskRecord
 from .task_requirements import SUBMODEL_OPTIONS, SUBMODELS
-
-T = TypeVar("T", bound=TaskRecord)
 
 MAX_OUTPUTS: Final = 256
 """Maximum number of classes and numeric targets in a task with several targets."""
@@ -25,7 +23,7 @@ _MODEL_PAIRS: Final = (
 )
 
 
-def split_by_target(task: T) -> tuple[T, ...]:
+def split_by_target[T: TaskRecord](task: T) -> tuple[T, ...]:
     """Return a copy of the task without submodels for each of its targets."""
     if not task.has_submodels:
         return (task,)
@@ -45,7 +43,7 @@ def split_by_target(task: T) -> tuple[T, ...]:
     return first, *(_replace_target(first, target) for target in task.extra_targets or ())
 
 
-def _replace_target(task: T, target: Target) -> T:
+def _replace_target[T: TaskRecord](task: T, target: Target) -> T:
     """Return a copy of the task that predicts `target`, switching between a classifier and a
     regressor if necessary.
     """

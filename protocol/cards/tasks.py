@@ -371,7 +371,7 @@ class Task(TaskRecord):
 
 
 # Pickled estimators contain these classes. `dataclass` gives each a `__setstate__` that leaves
-# newer fields unset, and before Python 3.11.4 it does so even if the class defines its own.
+# newer fields unset.
 for _structure in (Column, Target, Thresholds, Settings, Task):
     _structure.__setstate__ = Structure.__setstate__  # type: ignore[method-assign]
 

@@ -14,15 +14,13 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from itertools import cycle, islice
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 
 from protocol.cards.tasks import Column, Target
 
 from . import sample_tables
 from .fixtures import TaskChanges
 from .sample_tables import Table
-
-T = TypeVar("T")
 
 NUMBERS: Final = (0, 0, 1, -1, 2.5e-05, -0.5, 0.25, 7, 10, -12.125, 87.5, 250)
 """The magnitudes are small enough that a difference of two sums of squares keeps seven decimals."""
@@ -110,7 +108,7 @@ COLUMNS: Final = (
 )
 
 
-def arrange(values: Sequence[T], count: int, random: Random) -> list[T]:
+def arrange[T](values: Sequence[T], count: int, random: Random) -> list[T]:
     """Return `count` of the values in a random order. Each occurs about equally often, and the last
     ones are left out if there is no room.
     """
@@ -122,7 +120,7 @@ def count_distinct(n_rows: int) -> int:
     return n_rows - n_rows // ROWS_PER_COPY
 
 
-def repeat_rows(rows: Sequence[T], n_rows: int, random: Random) -> list[T]:
+def repeat_rows[T](rows: Sequence[T], n_rows: int, random: Random) -> list[T]:
     """Fill a table up to `n_rows` with a run of one row, and with copies far from their rows."""
     n_copies = n_rows - len(rows)
     place = random.randrange(len(rows)) if rows else 0

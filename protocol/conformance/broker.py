@@ -89,7 +89,7 @@ class BrokerConnector:
             client.username_pw_set(url.username, url.password)
         if url.scheme == "mqtts":
             context = ssl.create_default_context()
-            # Python 3.13 would refuse the certificates that mosquitto-tls(7) describes.
+            # Python would refuse the certificates that mosquitto-tls(7) describes.
             context.verify_flags &= ~ssl.VERIFY_X509_STRICT
             client.tls_set_context(context)
         try:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from types import UnionType
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from protocol.backward_compat import LATER_CARDS
 from protocol.capabilities import add_families
@@ -85,8 +85,6 @@ MAX_BYTEWISE_S: Final = 3.0
 """Time after which bytes follow each other without a pause. On a busy computer the pauses would
 outlast a handshake (SPEC 3.5.1).
 """
-
-M = TypeVar("M", bound=Message)
 
 
 class ByteStream(Protocol):
@@ -339,7 +337,7 @@ class Wire:
         """Return the next message of one of the given types."""
         return self.expect_matching(lambda message: isinstance(message, kinds), what, timeout_s)
 
-    def expect(self, kind: type[M], timeout_s: float | None = None, **fields: Any) -> M:
+    def expect[M: Message](self, kind: type[M], timeout_s: float | None = None, **fields: Any) -> M:
         """Expect a message with the given type and field values, and return it."""
         found: M = self.expect_any(kind, kind.__name__, timeout_s)
         for name, value in fields.items():

@@ -188,7 +188,7 @@ def check_network(connector: TcpConnector, kit: Kit) -> None:
     try:
         with closing(connector.open_tls(make_tls_context(kit.new_member()))) as link:
             leaf = x509.load_der_x509_certificate(get_peer_certificate(link) or b"")
-    except (Verdict, ValueError):
+    except Verdict, ValueError:
         return
     if leaf.issuer != x509.load_der_x509_certificate(kit.target.leaf).issuer:
         raise NotRun(

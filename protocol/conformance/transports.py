@@ -88,7 +88,7 @@ class Socket:
             return self.socket.recv(READ_BYTES)
         except TimeoutError:
             return None
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             return None
         except OSError:
             return b""

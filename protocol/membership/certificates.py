@@ -428,7 +428,7 @@ def _require_issued(parsed: _ParsedCertificate, issuer: _ParsedCertificate) -> N
         raise BadCertificate("the certificate was not signed by the expected issuer")
     try:
         parsed.certificate.verify_directly_issued_by(issuer.certificate)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         raise BadCertificate("the certificate was not signed by the expected issuer") from None
 
 

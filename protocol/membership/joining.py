@@ -150,7 +150,7 @@ def read_link(text: str) -> Invite:
     code = link.removeprefix(SCHEME).translate(str.maketrans("018", "olb")).upper()
     try:
         content = base64.b32decode(code + "=" * (-len(code) % 8))
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise BadLink("the link has invalid or missing characters; copy it once more") from None
     payload, check = content[:-CHECK_BYTES], content[-CHECK_BYTES:]
     if check != _checksum(payload) or base64.b32encode(content).decode().rstrip("=") != code:
@@ -375,7 +375,7 @@ def admit(identity: Identity, join: Join, may_invite: bool, now: float) -> Joine
         authority_key = (
             None if join.inviter_key is None or not may_invite else public_key(join.inviter_key)
         )
-    except (BadKey, InvalidSignature):
+    except BadKey, InvalidSignature:
         raise JoinRefused("the request has no valid proof of key possession") from None
     authority = None
     if authority_key is not None:

@@ -74,7 +74,7 @@ class TopicNamespace:
             return ChaCha20Poly1305(self.key).decrypt(
                 sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], topic.encode()
             )
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise BadMessage("message authentication failed") from None
 
 

@@ -240,7 +240,7 @@ class PeerDevice(Device):
     def _call(self, method: str, *arguments: object) -> None:
         try:
             returned = getattr(self._peer, method)(*arguments)
-        except (FloatingPointError, ScenarioError):
+        except FloatingPointError, ScenarioError:
             raise
         except (Exception, SystemExit) as error:  # The user's code can raise anything.
             raise self._start.explain_failure(error, self.number, self.round) from error

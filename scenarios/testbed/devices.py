@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -41,8 +41,6 @@ WAIT_TIMEOUT_S: Final = 60.0
 
 POLL_INTERVAL_S: Final = 0.05
 """The polling interval for logs and stores, in seconds."""
-
-T = TypeVar("T")
 
 
 class ProcessHost(Protocol):
@@ -237,7 +235,7 @@ class Device:
         return subprocesses.command_line("peer.cli", "--home", str(self.home), *args)
 
 
-def until(
+def until[T](
     condition: Callable[[], T],
     describe_failure: Callable[[], object],
     patience_s: float = WAIT_TIMEOUT_S,

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import copy
-from typing import TypeVar
 
 from ..sim.host import SimulatedHost
-
-T = TypeVar("T")
 
 
 class Backup:
@@ -32,7 +29,7 @@ class Backup:
         host.trainer.snapshots = _copy_containers(self._snapshots)
 
 
-def _copy_containers(store: T) -> T:
+def _copy_containers[T](store: T) -> T:
     """Copy an object with the containers in its attributes, and those nested in dictionaries. The
     records in them are immutable.
     """

@@ -8,7 +8,7 @@ choice returns its first option.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from protocol.messages import Message
 from protocol.wire import (
@@ -25,8 +25,6 @@ from protocol.wire import (
     WireError,
     get_declared_fields,
 )
-
-T = TypeVar("T")
 
 MAX_ITEMS = 3
 """Maximum length of a generated list. The wire target covers list bounds separately."""
@@ -58,7 +56,7 @@ class InputProvider:
             return 0
         return int.from_bytes(self.take((maximum.bit_length() + 7) // 8), "big") % (maximum + 1)
 
-    def choose(self, choices: Sequence[T]) -> T:
+    def choose[T](self, choices: Sequence[T]) -> T:
         return choices[self.draw_int(len(choices) - 1)]
 
     def take_rest(self) -> bytes:

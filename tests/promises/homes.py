@@ -66,8 +66,6 @@ def unpack(release: str, folder: Path) -> Path:
     folder.
     """
     with tarfile.open(ARCHIVES / f"{release}.tar.xz") as archive:
-        # Python has no filters before 3.11.4.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(folder)
     for name in DEVICES:
         settings = folder / name / "config.toml"

@@ -69,8 +69,6 @@ def install(commit: str, folder: Path, code: bytes | None = None) -> Path:
     version.
     """
     with tarfile.open(fileobj=io.BytesIO(code or from_archive(commit))) as archive:
-        # Python has no filters before 3.11.4.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(folder)
     about = folder / f"chinwag-{VERSIONS[commit]}.dist-info"
     about.mkdir()

@@ -214,7 +214,7 @@ REFUSED: dict[str, tuple[type[Structure], bytes, type[WireError]]] = {
     "byte order mark": (AllFields, text("\ufeffa"), OutOfBounds),
     "line separator": (AllFields, text("a\u2028b"), OutOfBounds),
     "tag character": (AllFields, text("\U000e0041"), OutOfBounds),
-    "a control of Unicode 15, which Python 3.11 does not know": (
+    "a control of Unicode 15": (
         AllFields,
         text("\U00013439"),
         OutOfBounds,

@@ -309,5 +309,5 @@ def _decode_replies(data: memoryview) -> list[Any]:
             None if reply is None else decode_content(reply)
             for reply in msgspec.msgpack.decode(data, type=list[bytes | None])
         ]
-    except (msgspec.DecodeError, DecodeError, ValueError, TypeError):
+    except msgspec.DecodeError, DecodeError, ValueError, TypeError:
         return []

@@ -245,7 +245,7 @@ def _encode_open_metrics(content: Any) -> bytes:
 def _decode_open_metrics(data: bytes) -> Any:
     try:
         return decode_content(data)
-    except (DecodeError, ValueError, TypeError):
+    except DecodeError, ValueError, TypeError:
         raise ModelError("Another device has sent malformed metrics.", exit=Exit.FAILED) from None
 
 

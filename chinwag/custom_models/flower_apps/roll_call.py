@@ -104,7 +104,7 @@ class Manifest:
 def _read_version(folder: Path) -> str:
     try:
         document = tomllib.loads((folder / "pyproject.toml").read_text("utf-8"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     return str(document.get("project", {}).get("version", ""))[:MAX_VERSION_LENGTH]
 

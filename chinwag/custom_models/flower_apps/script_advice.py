@@ -177,7 +177,7 @@ def _read_script(path: Path) -> _Script | None:
         source = path.read_bytes()
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(source)
-    except (OSError, SyntaxError, ValueError):
+    except OSError, SyntaxError, ValueError:
         return None
     imports = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
     names: set[str] = set()

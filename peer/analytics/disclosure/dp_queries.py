@@ -211,7 +211,9 @@ def discover_ranges(frame: Frame, query: Query, allowance: Allowance) -> Algorit
                 columns[name],
                 low=float(LOG_EDGES[likely[0]]),
                 high=float(LOG_EDGES[likely[-1] + 1]),
-                has_other=has_long_tail(counts[:, 0], likely[0], likely[-1], part.deviation),
+                has_other=has_long_tail(
+                    counts[:, 0], int(likely[0]), int(likely[-1]), part.deviation
+                ),
             )
     return tabulate_schema(
         list(columns.values()), "Declared categories and ranges, and ranges from noisy histograms"

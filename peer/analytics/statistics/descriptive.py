@@ -268,7 +268,7 @@ def describe_variables(frame: Frame, query: Query, suppressor: Suppressor) -> Al
         )
         if query.by:
             n_shown = sizes[sizes > 0].sum()
-            overall = yield from _describe_overall(frame, query, body, n_shown, suppressor)
+            overall = yield from _describe_overall(frame, query, body, int(n_shown), suppressor)
             answer.sections.append(overall)
     return answer
 

@@ -116,7 +116,7 @@ def maximize_likelihood(
         step = multiply(covariance, score)
         if np.abs(step).max() < 1e-9 * (1 + np.abs(beta).max()):
             return Fit(beta + step, covariance, best)
-        flat_steps += math.fsum(step * score) < 1e-6 and np.abs(step).max() > 1e-3
+        flat_steps += math.fsum(step * score) < 1e-6 and float(np.abs(step).max()) > 1e-3
         if flat_steps == MAX_FLAT_STEPS:
             break
     culprit = max(

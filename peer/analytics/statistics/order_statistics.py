@@ -149,7 +149,9 @@ def compute_quantiles(
         )
         quarter = (counts <= ranks).sum(axis=1)
         low, high = grids[range(len(owners)), quarter], grids[range(len(owners)), quarter + 1]
-    lower, upper = np.array(list(map(_find_shortest_decimal, low, high))).reshape(-1, 2).T
+    lower, upper = (
+        np.array(list(map(_find_shortest_decimal, low, high, strict=False))).reshape(-1, 2).T
+    )
     quantiles[is_allowed] = lower + wanted % 1 * (upper - lower)
     return quantiles
 

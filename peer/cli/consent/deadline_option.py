@@ -19,5 +19,5 @@ class DeadlineOption(click.DateTime):
         parsed: datetime = super().convert(value, param, ctx)
         try:
             return (parsed + timedelta(days=":" not in str(value))).astimezone()
-        except (OverflowError, OSError, ValueError):
+        except OverflowError, OSError, ValueError:
             self.fail(f"{value!r} is out of range", param, ctx)

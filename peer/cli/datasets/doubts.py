@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import click
 
 from ...terminal.output import CommandOutput
 from ...text.errors import ControlError
 from ...text.reading_doubt import ReadingDoubt, list_doubts, require_answers
-
-T = TypeVar("T")
 
 
 def ask_about_doubts(out: CommandOutput, doubts: Sequence[ReadingDoubt]) -> dict[str, str]:
@@ -37,7 +34,7 @@ def settle_doubts(out: CommandOutput, doubts: Sequence[ReadingDoubt]) -> dict[st
     return ask_about_doubts(out, doubts)
 
 
-def send_with_answers(
+def send_with_answers[T](
     out: CommandOutput,
     send: Callable[[dict[str, str]], T],
     entries: dict[str, str],

@@ -327,7 +327,7 @@ def _read_password(
 def _read_text(file: str) -> str:
     try:
         return Path(file).read_text("utf-8-sig")
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         raise ControlError(
             f"{file} cannot be read as UTF-8 text.", "save it as UTF-8", Exit.USAGE
         ) from None

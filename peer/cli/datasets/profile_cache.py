@@ -86,7 +86,7 @@ def _read_cache(home: Path, source: str, target: str | None) -> DataReport | Non
         version, stamp, profile = msgspec.json.decode(
             (home / CACHE_FILE).read_bytes(), type=tuple[str, tuple[int, int, int], DataReport]
         )
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
     is_same = (version, stamp, profile.source, profile.target) == (
         __version__,

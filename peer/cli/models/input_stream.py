@@ -243,7 +243,7 @@ def read_batches() -> Iterator[tuple[bytes, bool]]:
     """
     try:
         descriptor = sys.stdin.fileno()
-    except (OSError, ValueError):  # A caller has replaced it with a stream in memory.
+    except OSError, ValueError:  # A caller has replaced it with a stream in memory.
         yield sys.stdin.buffer.read(), True
         return
     chunks: Queue[bytes] = Queue(maxsize=64)

@@ -345,7 +345,7 @@ def _read_startup_error(log: Path, log_offset: int, code: int | None) -> Control
     try:
         entry = json.loads(lines[-1])
         return ControlError(entry["error"], entry.get("next"), entry["exit"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return ControlError(
             f"The daemon exited during startup (exit code {code}): {lines[-1][:300]}",
             f"see {log}",
@@ -376,5 +376,5 @@ def has_exited(pid: int) -> bool:
         return False
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return False

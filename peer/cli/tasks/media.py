@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import click
 import msgspec
@@ -45,7 +45,6 @@ from .option_records import AcceptOptions, JoinOptions, NewOptions
 if TYPE_CHECKING:
     from ...schemas.responses import Task
 
-Options = TypeVar("Options", bound=JoinOptions)
 
 FOLDER_TARGET: Final = "class"
 """The name of the target whose labels are the names of subfolders."""
@@ -58,7 +57,7 @@ TABLE_OPTIONS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class MediaChoice(Generic[Options]):
+class MediaChoice[Options: JoinOptions]:
     """The options of a command after its examples were encoded, and the resulting datasets."""
 
     options: Options
@@ -233,7 +232,7 @@ def _are_codes(labels: Iterable[str]) -> bool:
     return any(parse_float(label) is not None or label.lower() in YES | NO for label in labels)
 
 
-def _encode(
+def _encode[Options: JoinOptions](
     out: CommandOutput,
     examples: _Examples,
     embedding: Embedding,

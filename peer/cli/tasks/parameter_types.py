@@ -135,7 +135,7 @@ class EndDateParam(click.ParamType):  # type: ignore[type-arg]
                 .astimezone()
                 .timestamp()
             )
-        except (OverflowError, OSError, ValueError):
+        except OverflowError, OSError, ValueError:
             self.fail(f"{value!r} is out of range", param, ctx)
 
 

@@ -65,7 +65,7 @@ def describe_withdrawals(
         statuses = [by_id.get(card.id) for card in cards]
         may_change = any(_may_change(status, at_once=at_once) for status in statuses)
         if not may_change or time.monotonic() >= deadline:
-            return list(map(_describe_task, cards, statuses))
+            return list(map(_describe_task, cards, statuses, strict=True))
         time.sleep(POLL_INTERVAL_S)
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import ipaddress
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from protocol.cards.task_notices import Notices
 from protocol.connection import close_name
@@ -106,9 +106,6 @@ Timeouts are excluded, because devices sleep and cables fail. LIMIT causes an im
 reaches those limits by accident, and each violation costs this peer half a second.
 """
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 
 @dataclass(slots=True)
 class TokenBucket:
@@ -138,7 +135,7 @@ class TokenBucket:
         return True
 
 
-class LruTable(Generic[K, V]):
+class LruTable[K, V]:
     """Least-recently-used table that creates entries on demand and holds at most MAX_TRACKED of
     them.
     """
@@ -185,7 +182,7 @@ class OffenseScore:
     until: float = -1.0
 
 
-class Bans(Generic[K]):
+class Bans[K]:
     """Offence scores and temporary bans, keyed by address or member."""
 
     def __init__(self) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import wraps
-from typing import Concatenate, ParamSpec, Protocol, TypeVar
+from typing import Concatenate, Protocol
 
 
 class Stoppable(Protocol):
@@ -17,12 +17,7 @@ class Stoppable(Protocol):
     def stop(self, error: Exception) -> None: ...
 
 
-S = TypeVar("S", bound=Stoppable)
-T = TypeVar("T")
-P = ParamSpec("P")
-
-
-def stops_on_fault(
+def stops_on_fault[S: Stoppable, **P, T](
     method: Callable[Concatenate[S, P], list[T]],
 ) -> Callable[Concatenate[S, P], list[T]]:
     """Make a method stop its task and return an empty list if it raises an exception."""

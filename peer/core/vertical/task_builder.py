@@ -83,7 +83,7 @@ def build_task(
     widths += [offer.spline_width if splines else offer.width for offer in offers.values()]
     check_width(sum(widths))
     columns = [tuple(table.columns), *(offer.columns for offer in offers.values())]
-    parties = tuple(map(VerticalParty, (lead, *offers), columns, widths))
+    parties = tuple(map(VerticalParty, (lead, *offers), columns, widths, strict=False))
     outputs = {"pca": min(size, sum(widths)), "ridge": 1}.get(model, len(table.classes) - 1)
     card = VerticalCard(
         nonce,

@@ -208,7 +208,7 @@ class Predictor:
         NaN where there was no origin.
         """
         forecasts = self.predict(method, targets - leads[:, None], leads[:, None])
-        return self.history.observed[targets] - forecasts
+        return np.asarray(self.history.observed[targets] - forecasts)
 
     def backtest(self, method: Method) -> Backtest:
         """Forecast the recent readings again, at each lead that the model has coefficients for."""

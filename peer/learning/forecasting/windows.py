@@ -7,6 +7,7 @@ from __future__ import annotations
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from ..stats.sufficient_statistics import Floats
 from .series import Integers
@@ -108,7 +109,7 @@ def median_of_rows(rows: Floats) -> Floats:
     return np.concatenate(medians)
 
 
-def divide(numerators: Floats, denominators: Floats) -> Floats:
+def divide(numerators: Floats, denominators: NDArray[np.number]) -> Floats:
     """Divide elementwise, with NaN where the denominator is not positive."""
     quotients = np.full(numerators.shape, np.nan)
     np.divide(numerators, denominators, out=quotients, where=denominators > 0)

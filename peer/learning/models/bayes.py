@@ -153,7 +153,7 @@ class Bits(Linear):
 
     def decision(self, X: Floats) -> Floats:
         bits = np.where(self.filled(X) > 0.0, 1.0, 0.0)
-        return np.where(self.is_known, bits @ self.coef.T + self.intercept, -np.inf)
+        return np.asarray(np.where(self.is_known, bits @ self.coef.T + self.intercept, -np.inf))
 
 
 class BernoulliBayes(MultinomialBayes):

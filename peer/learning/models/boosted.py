@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -127,7 +127,6 @@ class BoostedRegressor(Model):
 
 
 BoostedModel = BoostedClassifier | BoostedRegressor
-M = TypeVar("M", BoostedClassifier, BoostedRegressor)
 
 
 def compute_margins(model: BoostedModel, X: Floats) -> Floats:
@@ -156,7 +155,7 @@ def compute_gain_importance(model: BoostedModel) -> dict[str, float]:
     return shares
 
 
-def _add_local_trees(model: M, rows: Rows) -> M:
+def _add_local_trees[M: (BoostedClassifier, BoostedRegressor)](model: M, rows: Rows) -> M:
     from ..trees.boosting import boost
 
     settings = FINE_TUNING._replace(class_weight=model.task.setting("class_weight", None))

@@ -172,7 +172,7 @@ class LogLinear(Regression):
     top: Floats
 
     def predict(self, X: Floats) -> NDArray[Any]:
-        return np.exp(np.minimum(self.filled(X) @ self.coef + self.intercept, self.top))
+        return np.asarray(np.exp(np.minimum(self.filled(X) @ self.coef + self.intercept, self.top)))
 
     def arrays(self) -> dict[str, Floats]:
         return Regression.arrays(self) | {"top": self.top}

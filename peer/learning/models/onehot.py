@@ -156,5 +156,5 @@ def decode_categories(column: Floats) -> tuple[str, ...]:
             for row in rows.tolist()
         ]
         return tuple(_TEXT.check(text, "a category") for text in content)
-    except (UnicodeDecodeError, WireError):
+    except UnicodeDecodeError, WireError:
         raise ValueError("a category is not printable text") from None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from importlib import import_module
-from typing import Final, ParamSpec, TypeVar
+from typing import Final
 
 from protocol.cards.tasks import Task
 from protocol.model_registry import ModelKind
@@ -14,9 +14,6 @@ from ..errors import DataError
 from ..plugin_errors import PluginError, describe_error
 from ..stats.pooled_moments import NothingLearned
 from .base import Kind
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 COMPUTING_HOOKS: Final = ("add_rows", "fit", "as_sklearn")
 """The hooks whose exceptions would otherwise be reported as bugs in Chinwag."""
@@ -38,13 +35,13 @@ def create_family(kind: ModelKind) -> Kind:
     return family
 
 
-def _attribute_faults(hook: Callable[P, T], kind: ModelKind) -> Callable[P, T]:
+def _attribute_faults[**P, T](hook: Callable[P, T], kind: ModelKind) -> Callable[P, T]:
     """Make a hook raise a DataError that names the package in place of an unexpected exception."""
 
     def guarded(*args: P.args, **kwargs: P.kwargs) -> T:
         try:
             return hook(*args, **kwargs)
-        except (DataError, NothingLearned, MemoryError):
+        except DataError, NothingLearned, MemoryError:
             raise
         except Exception as error:
             sentence = f"The package {kind.package} failed ({describe_error(error)})."

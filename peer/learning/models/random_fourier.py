@@ -58,7 +58,9 @@ class FourierFeatures:
 
     def transform(self, x: Floats) -> Floats:
         """Map rows (n, d) to features (n, D)."""
-        return math.sqrt(2.0 / len(self.phase)) * np.cos(x @ self.frequency + self.phase)
+        return np.asarray(
+            math.sqrt(2.0 / len(self.phase)) * np.cos(x @ self.frequency + self.phase)
+        )
 
 
 def fourier_features(task: Task, statistics: Arrays | None = None) -> FourierFeatures:
@@ -120,7 +122,7 @@ class FourierRegression(Regression):
     phase: Floats
 
     def predict(self, X: Floats) -> NDArray[Any]:
-        return (
+        return np.asarray(
             FourierFeatures(self.frequency, self.phase).transform(self.filled(X)) @ self.coef
             + self.intercept
         )
@@ -140,7 +142,7 @@ class FourierClassifier(Linear):
 
     def decision(self, X: Floats) -> Floats:
         features = FourierFeatures(self.frequency, self.phase).transform(self.filled(X))
-        return np.where(self.is_known, features @ self.coef.T + self.intercept, -np.inf)
+        return np.asarray(np.where(self.is_known, features @ self.coef.T + self.intercept, -np.inf))
 
     def arrays(self) -> dict[str, Floats]:
         return Classifier.arrays(self)

@@ -6,14 +6,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from .multi_step_algorithm import Algorithm, sum_arrays, sum_within_group, tolerate_dropouts
 
-R = TypeVar("R")
 
-
-def gather(algorithms: Sequence[Algorithm[R]]) -> Algorithm[list[R]]:
+def gather[R](algorithms: Sequence[Algorithm[R]]) -> Algorithm[list[R]]:
     """Run several secure aggregation algorithms in lockstep, batching their sums into shared
     rounds, and return their results.
     """

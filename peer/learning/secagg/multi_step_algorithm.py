@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Generator, Mapping, Sequence
 from dataclasses import field, replace
 from itertools import accumulate
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -84,8 +84,7 @@ class Step:
     is_within_group: bool = False
 
 
-R = TypeVar("R")
-Algorithm = Generator[Step, FixedPointVector, R]
+type Algorithm[R] = Generator[Step, FixedPointVector, R]
 
 
 def sum_arrays(
@@ -108,19 +107,19 @@ def sum_arrays(
     ]
 
 
-def tolerate_dropouts(algorithm: Algorithm[R]) -> Algorithm[R]:
+def tolerate_dropouts[R](algorithm: Algorithm[R]) -> Algorithm[R]:
     """Run an algorithm whose every step can use a total over fewer devices than the step before."""
     return _mark_steps(algorithm, tolerates_dropouts=True)
 
 
-def sum_within_group(algorithm: Algorithm[R]) -> Algorithm[R]:
+def sum_within_group[R](algorithm: Algorithm[R]) -> Algorithm[R]:
     """Run an algorithm among the members of this device's group only. Its result can differ between
     groups.
     """
     return _mark_steps(algorithm, is_within_group=True)
 
 
-def _mark_steps(algorithm: Algorithm[R], **fields: Any) -> Algorithm[R]:
+def _mark_steps[R](algorithm: Algorithm[R], **fields: Any) -> Algorithm[R]:
     try:
         step = next(algorithm)
         while True:
@@ -135,7 +134,7 @@ def _mark_steps(algorithm: Algorithm[R], **fields: Any) -> Algorithm[R]:
         return result
 
 
-def run_locally(algorithms: Sequence[Algorithm[R]]) -> list[R]:
+def run_locally[R](algorithms: Sequence[Algorithm[R]]) -> list[R]:
     """Simulate a multi-step secure aggregation in one process, without masks or noise, and return
     each device's result.
 
@@ -156,7 +155,7 @@ def run_locally(algorithms: Sequence[Algorithm[R]]) -> list[R]:
         total = np.sum([step.values for step in steps], axis=0, dtype=np.int64)
 
 
-class AlgorithmRuns(Generic[R]):
+class AlgorithmRuns[R]:
     """Keeps the state of each running multi-step secure aggregation algorithm while it waits for
     the next sum from the network.
     """

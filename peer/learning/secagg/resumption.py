@@ -11,7 +11,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -34,8 +34,6 @@ MAX_TRANSCRIPT_WORDS: Final = 4 * 2**20
 """The number of words of totals that a device keeps per task, which take 32 MiB. A resumed run
 repeats the steps beyond them.
 """
-
-R = TypeVar("R")
 
 
 class _Claim(NamedTuple):
@@ -72,7 +70,7 @@ def split_totals(joined: FixedPointVector) -> list[FixedPointVector]:
     return totals
 
 
-def resume(
+def resume[R](
     algorithm: Algorithm[R], cohort: CohortInfo, point: ResumePoint, arrays: Arrays
 ) -> Algorithm[R]:
     """Run an algorithm, skipping the steps whose totals a member still holds from a run on the same
@@ -106,7 +104,7 @@ def resume(
         return result
 
 
-def finish_early(algorithm: Algorithm[R], arrays: Arrays) -> R:
+def finish_early[R](algorithm: Algorithm[R], arrays: Arrays) -> R:
     """Replay the totals of an interrupted run, and return the model that they yield. Raises
     StepFailed if there is none yet.
     """
@@ -128,7 +126,7 @@ def _choose_claim(claims: Sequence[_Claim]) -> _Claim | None:
     return max(valid, key=lambda claim: claim.steps, default=None)
 
 
-def _replay(algorithm: Algorithm[R], joined: FixedPointVector) -> Step:
+def _replay[R](algorithm: Algorithm[R], joined: FixedPointVector) -> Step:
     """Feed earlier totals to a new algorithm and return its next step. StopIteration propagates if
     they complete it.
     """
@@ -153,5 +151,5 @@ def _distribute(compressed: bytes, size_bytes: int) -> Algorithm[FixedPointVecto
     try:
         data = zlib.decompressobj().decompress(total.astype("<i8").tobytes(), max_bytes)
         return np.frombuffer(data, "<i8").astype(np.int64)
-    except (zlib.error, ValueError):
+    except zlib.error, ValueError:
         raise StepFailed("the totals of the interrupted run are damaged") from None

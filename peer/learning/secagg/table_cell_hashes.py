@@ -149,7 +149,9 @@ class Cells:
         """Return True if both tables have the same columns, and this one holds every row of `other`
         with the same weight.
         """
-        if self.names == other.names and all(map(share_stream, self.arrays, other.arrays)):
+        if self.names == other.names and all(
+            map(share_stream, self.arrays, other.arrays, strict=True)
+        ):
             return len(self) >= len(other)
         ours = self.with_weights()
         theirs = other.with_weights()

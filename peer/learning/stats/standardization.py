@@ -161,7 +161,9 @@ def _convert(task: Task, old: Arrays, new: Arrays) -> dict[str, Floats]:
             + (2.0 * ratio * shift * first + shift**2 * first[..., presence])[..., :d]
         )
     if "second" in old and old["second"].ndim == 2:
-        converted["second"] = np.array(list(map(transform_products, old["second"], first)))
+        converted["second"] = np.array(
+            list(map(transform_products, old["second"], first, strict=False))
+        )
     elif "second" in old:
         converted["second"] = transform_products(old["second"], np.atleast_2d(first).sum(axis=0))
     return converted

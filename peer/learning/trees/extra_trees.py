@@ -198,4 +198,4 @@ def _choose_splits(
     gains /= np.where((share > 0.0) & (share < 1.0), totals * share * (1.0 - share), np.inf)
     best = gains.argmax(axis=0)
     nodes = np.arange(len(sizes))
-    return best, cuts[best, nodes], gains[best, nodes] > 1e-9 * totals
+    return np.asarray(best), cuts[best, nodes], gains[best, nodes] > 1e-9 * totals

@@ -10,7 +10,7 @@ threshold. A category goes right if its bit is set in the 32-bit words that end 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -191,7 +191,7 @@ class Forest:
         codes = np.where(self._is_categorical, values, 0.0).astype(np.int64)
         zeros: NDArray[np.int64] = codes[:, :1] * np.int64(0)
         if not self._depth:
-            return cast(Floats, zeros + np.zeros(self._to_outputs.shape[1]))
+            return zeros + np.zeros(self._to_outputs.shape[1])
         codes = np.concatenate([codes, codes], axis=1)
         values = np.concatenate(
             [np.where(np.isnan(values), end, values) for end in (-np.inf, np.inf)], axis=1

@@ -130,7 +130,7 @@ class StudyReporter:
         """
         try:
             return msgspec.json.decode(self.log.entries[number].answer or b"", type=Answer)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
 
     def get_schema(self) -> list[StudyColumn]:
@@ -595,7 +595,7 @@ class _Event(msgspec.Struct):
 def _read_event(answer: bytes) -> str | None:
     try:
         return msgspec.json.decode(answer, type=_Event).event
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

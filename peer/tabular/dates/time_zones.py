@@ -109,7 +109,7 @@ def load_zone(name: str) -> ZoneInfo:
     """Return the time zone with this name. Raises DataError if it is unknown."""
     try:
         return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         remedy = "use a name such as Europe/Berlin or an offset such as +01:00"
         raise DataError(f"The time zone {name!r} is unknown.", remedy) from None
 

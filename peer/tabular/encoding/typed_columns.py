@@ -80,7 +80,9 @@ def read_typed_columns(mapped: MappedTable, columns: Sequence[StudyColumn]) -> T
             )
             if MINUS not in overrides:
                 doubts += find_minus_doubts(column, cells, is_noisy=mapped.is_noisy)
-            rows = dict(compress(zip(distinct[name], counts, strict=True), ~np.isnan(codes)))
+            rows = dict(
+                compress(zip(distinct[name], counts.tolist(), strict=True), ~np.isnan(codes))
+            )
             doubts += find_case_doubts(name, rows, overrides)
             remarks = _describe_unlisted(mapped, column, labels[name])
         values[name] = codes[indices]

@@ -101,7 +101,7 @@ class RecentRows:
         for place in range(1, len(cells)):
             if not columns[place].may_continue(cells[place]):
                 later = columns[place + self._width - len(cells) :]
-                return all(map(_Column.is_typical, later, cells[place:]))
+                return all(map(_Column.is_typical, later, cells[place:], strict=False))
         return False
 
     def _describe_column(self, place: int) -> _Column:

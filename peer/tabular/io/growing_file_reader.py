@@ -114,7 +114,7 @@ def has_unterminated_line(source: Source) -> bool:
         path = source.path
         size = path.stat().st_size
         return load_converted(source) is None and last_line_end(path, size) < size
-    except (OSError, ValueError, RuntimeError):
+    except OSError, ValueError, RuntimeError:
         return False
 
 

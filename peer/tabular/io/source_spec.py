@@ -122,7 +122,7 @@ class Source:
             log = f"{self.path}-wal"
             if os.path.isfile(log) and os.path.getsize(log):
                 stats.append(os.stat(log))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         digest = hashlib.sha256(repr(versions).encode()).digest()
         return (
@@ -186,5 +186,5 @@ def _can_have_part(location: str, part: str) -> bool:
         return True
     try:
         return "/" not in part and bool(list_files(path))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False

@@ -132,7 +132,7 @@ def _iter_json_records(content: bytes) -> Iterator[dict[str, Any] | None]:
         try:
             record = item if is_array else json.loads(item.strip().removesuffix(b",") or b"{}")
             yield dict(_flatten(record)) if isinstance(record, dict) else None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             yield None
 
 
@@ -319,10 +319,10 @@ def read_parquet(path: Path) -> ConvertedText:
             rows = (
                 row
                 for batch in read_batches()
-                for row in zip(*map(to_values, batch.columns, names), strict=True)
+                for row in zip(*map(to_values, batch.columns, names, strict=True), strict=True)
             )
             return _convert(path.name, names, rows)
-    except (arrow.ArrowException, OSError, ValueError, OverflowError):
+    except arrow.ArrowException, OSError, ValueError, OverflowError:
         raise DataError(
             f"{path.name} is a Parquet file that is damaged or encrypted.", "export it again"
         ) from None

@@ -16,7 +16,7 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from ...learning.errors import DataError, describe_os_error
 from ...text.user_messages import suggest_options
@@ -63,7 +63,6 @@ MAX_CACHED_LAYOUTS: Final = 16
 most of the time for a small file.
 """
 
-T = TypeVar("T")
 
 _layouts: dict[tuple[object, ...], tuple[int, Header, RowPattern]] = {}
 """The index of the chosen sample, the header and the row pattern for the inputs of recent calls of
@@ -101,7 +100,9 @@ def read_table(
     return table
 
 
-def process_table(source: SourceLike, use: Callable[[Table], T], *, is_growing: bool = False) -> T:
+def process_table[T](
+    source: SourceLike, use: Callable[[Table], T], *, is_growing: bool = False
+) -> T:
     """Open a data file as a table and return `use(table)`. If that raises DataError and the last
     line may be half-written, retry without that line.
 

@@ -94,7 +94,7 @@ def find_codec(name: str) -> str:
     try:
         codec = codecs.lookup(name).name
         "".encode(codec)  # This refuses codecs such as base64.
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         raise DataError(
             f"{name[:40]!r} is not a character encoding.",
             "write #encoding=cp1252 or #encoding=utf-8",

@@ -150,7 +150,7 @@ def _has_room(task: Task, classes: Sequence[str], categories: Mapping[str, Seque
         extended = extend_task(task, classes, categories)
         for part in extended.parts:
             layout(extended, part)
-    except (WireError, BadManifest):
+    except WireError, BadManifest:
         return False
     notice = msgspec.msgpack.encode([classes, categories])
     spare_bytes = min(MAX_NOTICE_BYTES - len(notice), MAX_BODY_BYTES - len(extended.encode()))

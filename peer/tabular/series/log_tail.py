@@ -244,7 +244,7 @@ def _find_end(source: Source) -> tuple[Path, int] | None:
             size_bytes = file.seek(0, os.SEEK_END)
             start = file.seek(max(size_bytes - MAX_APPENDED_BYTES, 0))
             text = file.read(size_bytes - start)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     # A JSON record is read as soon as it is closed, so it would be read again with its newline.
     if b"\n" not in text or text.endswith(b"}"):

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.routing import Route
 
-from ...core.jobs import R_co
+from ...core.jobs import JobResult
 from ...core.model_jobs import (
     DescribeForm,
     FilePredicted,
@@ -139,9 +139,9 @@ class AnswerList(ResponseModel, frozen=True):
     rows: list[Answers]
 
 
-async def run_model_job(
-    daemon: Daemon, request: Request, query: ModelQuery[R_co]
-) -> tuple[Mapping[str, Any], R_co]:
+async def run_model_job[R: JobResult](
+    daemon: Daemon, request: Request, query: ModelQuery[R]
+) -> tuple[Mapping[str, Any], R]:
     """Run a worker job, such as a prediction, on the model of the task in the request URL.
 
     Return the task's summary and the job's result. Raises a 409 error if there is no model yet.

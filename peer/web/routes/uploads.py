@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, Awaitable, Callable
-from typing import TypeVar
 
 from starlette.requests import ClientDisconnect, Request
 
@@ -14,9 +13,7 @@ from ...text.errors import ControlError, Exit
 from ..auth import RequestRefused
 from ..routing import parse_query
 
-Stored = TypeVar("Stored")
-
-StoreUpload = Callable[[str, AsyncIterable[bytes], str], Awaitable[Stored]]
+type StoreUpload[Stored] = Callable[[str, AsyncIterable[bytes], str], Awaitable[Stored]]
 """A function that stores a file, given its name, its content and its sheet and layout options."""
 
 
@@ -60,7 +57,7 @@ class UploadQuery(TableLayout, frozen=True):
     is_newer: bool = False
 
 
-async def receive_upload(request: Request, store: StoreUpload[Stored]) -> Stored:
+async def receive_upload[Stored](request: Request, store: StoreUpload[Stored]) -> Stored:
     """Pass the file in the request body to `store`, and return its result. Raises ControlError if
     the upload fails or is too large.
     """

@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager, contextmanager
 from datetime import date, timedelta
 from pathlib import Path
 from shlex import quote
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec import Meta
@@ -177,9 +177,6 @@ class OfferedTable(ResponseModel, frozen=True):
     notes: list[str]
 
     key_order = "columns rows width notes"
-
-
-TableRequest = TypeVar("TableRequest", bound=JoinedTable | VerticalSource)
 
 
 def routes(daemon: Daemon) -> list[Route]:
@@ -495,7 +492,9 @@ class VerticalApi:
                 [each.source for each in self._coordinator.list_tables()],
             )
 
-    def _resolve_dataset(self, body: TableRequest) -> TableRequest:
+    def _resolve_dataset[TableRequest: JoinedTable | VerticalSource](
+        self, body: TableRequest
+    ) -> TableRequest:
         """Replace the name or id of a dataset in a request body's `source` with the dataset's
         file.
         """

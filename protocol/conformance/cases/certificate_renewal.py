@@ -79,7 +79,7 @@ def expired_member(t: Trial) -> None:
     for left in reversed(range(TRIES)):
         try:
             wire = t.await_hello(me)
-        except (Unclean, WrongCode):
+        except Unclean, WrongCode:
             return  # Renewing an expired certificate is optional.
         try:
             _check_renewal_only(t, wire)

@@ -111,7 +111,7 @@ class Invitee:
                 wire = invitee.connect()
                 wire.send_messages(invitee.make_join())
                 wire.expect_any(Joined | Close, "JOINED or CLOSE")
-            except (Unclean, Failed, Hung):
+            except Unclean, Failed, Hung:
                 continue
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -198,7 +198,7 @@ def regression_scores(t: Trial) -> None:
         t, [(float(k), float(k * k % 7), k / 2 + 1) for k in range(20)], 0.25, is_evaluated=True
     )
     settled, _ = converge(t, make_statistics_exchange(fixture))
-    ours = {
+    ours: dict[str, Any] = {
         "rows": 2.0,
         "starter": 1.0,
         "devices": np.eye(50)[40],

@@ -12,11 +12,12 @@ from random import Random
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from ..awkward_values import LABELS, count_distinct, repeat_rows
 from ..live_network import POLL_S
 from ..peer_test_harness import Trial
-from ..reference_statistics import Floats, compute_result, encode_table
+from ..reference_statistics import compute_result, encode_table
 from ..reference_training import (
     POOLED_UPDATES,
     ReferenceTrainer,
@@ -92,7 +93,7 @@ class PooledFit:
         served.weights = stack_weights(weights)
         self._check_accuracy(served.predict(), "the target")
 
-    def _check_accuracy(self, predicted: Floats, who: str) -> None:
+    def _check_accuracy(self, predicted: NDArray[np.number], who: str) -> None:
         accuracy = np.mean(predicted == self._model.labels)
         if accuracy < self._accuracy - TOLERANCE:
             raise Failed(f"{who} has the accuracy {accuracy:.3f}, not about {self._accuracy:.3f}")

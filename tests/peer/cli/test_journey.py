@@ -41,7 +41,7 @@ def homes(tmp_path: Path) -> Iterator[tuple[Path, Path]]:
     for home in found:
         try:
             os.kill(json.loads((home / "control.json").read_text())["pid"], signal.SIGTERM)
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             pass
 
 

@@ -46,13 +46,13 @@ NOON = 1_790_000_000.0
 
 
 def test_old_python_fails() -> None:
-    assert check_python((3, 10, 14)) == Check(
+    assert check_python((3, 13, 9)) == Check(
         "python",
         False,
-        "Python 3.10.14 is too old.",
-        "install Python 3.11 or newer, and Chinwag in it",
+        "Python 3.13.9 is too old.",
+        "install Python 3.14 or newer, and Chinwag in it",
     )
-    assert check_python((3, 11, 0)).is_ok
+    assert check_python((3, 14, 0)).is_ok
     assert check_python((4, 0, 0)).is_ok
 
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from cryptography import x509
@@ -36,7 +36,6 @@ FOUNDER = found_network(b"r" * 32, b"a" * 32, b"p" * 32, NOW)
 OTHER = found_network(b"R" * 32, b"A" * 32, b"P" * 32, NOW)
 MIB = 1024 * 1024
 HOST = "127.0.0.1"
-E = TypeVar("E", bound=Event)
 
 
 def member(seed: bytes, of: Identity = FOUNDER, now: int = NOW, days: int = 90) -> Identity:
@@ -67,13 +66,13 @@ class TransportHarness:
         self.events.append(event)
         self.react(event)
 
-    def of(self, kind: type[E]) -> list[E]:
+    def of[E: Event](self, kind: type[E]) -> list[E]:
         return [event for event in self.events if isinstance(event, kind)]
 
     def bytes_of(self, link: LinkId) -> bytes:
         return b"".join(event.data for event in self.of(Received) if event.link == link)
 
-    async def until(self, kind: type[E], count: int = 1) -> E:
+    async def until[E: Event](self, kind: type[E], count: int = 1) -> E:
         await eventually(lambda: len(self.of(kind)) >= count)
         return self.of(kind)[count - 1]
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import json
 import re
-import threading
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -248,18 +246,7 @@ def test_responses_match_openapi_schema(tmp_path: Path, called_routes: set[str])
             task = (await post(pi, "/tasks", TASK))["id"]
             await asyncio.to_thread(send_all, pi, await get(pi, "/openapi.json"), task)
 
-    # schemathesis parses source code, which fails on Python 3.11 if a traceback is formatted at the
-    # same time. That happens when a subprocess of an earlier test exits or is collected after its
-    # loop has closed.
-    for waits in [
-        thread for thread in threading.enumerate() if thread.name.startswith("asyncio-waitpid")
-    ]:
-        waits.join(60.0)
-    gc.disable()
-    try:
-        asyncio.run(run_scenario())
-    finally:
-        gc.enable()
+    asyncio.run(run_scenario())
     assert {"GET /status", "GET /metrics"} <= called_routes
 
 

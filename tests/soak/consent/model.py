@@ -19,7 +19,7 @@ class Standing:
     extras: frozenset
     end: float
     is_revoked: bool = False
-    replaces: "Standing | None" = None
+    replaces: Standing | None = None
 
     def covers(self, work, withheld):
         return work.columns - withheld <= self.columns and work.needs <= self.extras

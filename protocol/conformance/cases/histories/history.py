@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import pairwise
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...peer_test_harness import Trial
 from ...verdicts import Failed, Hung, NotRecommended, Verdict
@@ -18,8 +18,6 @@ from ..restarts.fixtures import restart_target
 
 N_REPORTED_ACTIONS: Final = 12
 """Length of the log in a failure, which covers the last three steps or so."""
-
-T = TypeVar("T")
 
 
 class History:
@@ -85,7 +83,7 @@ class Model:
         """Log an action. A failure is attributed to the clause of the latest one."""
         self.history.log.append((clause, action))
 
-    def draw(self, name: str, options: Sequence[T]) -> T:
+    def draw[T](self, name: str, options: Sequence[T]) -> T:
         """Draw without replacement, so that every option occurs before any is repeated."""
         deck: list[T] = self._decks.get(name) or self.random.sample(options, len(options))
         self._decks[name] = deck

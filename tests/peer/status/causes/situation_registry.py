@@ -44,7 +44,7 @@ class Situation:
 
 class _Status(msgspec.Struct):
     wait: WaitStatus | None
-    other_waits: tuple["_Status", ...] = ()
+    other_waits: tuple[_Status, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -184,7 +184,7 @@ async def tour_study_routes(folder):
             "/studies",
             {"terms": {"name": "ages", "columns": ["age"]}, "source": sources[0]},
         )
-        await asyncio.gather(*map(accept, daemons, sources))
+        await asyncio.gather(*map(accept, daemons, sources, strict=False))
         await until(
             analyst,
             lambda summary: (
