@@ -356,7 +356,8 @@ def _apply(operation: str, operands: Sequence[Floats]) -> Floats:
         return np.where((first == decisive) | (last == decisive), decisive, undecided)
     with np.errstate(all="ignore"):
         result = {**COMPARISONS, **FUNCTIONS}[operation](*operands) + 0.0
-    return np.asarray(np.where(~is_missing & (np.abs(result) <= NUMBER.high), result, np.nan))
+    values: Floats = np.where(~is_missing & (np.abs(result) <= NUMBER.high), result, np.nan)
+    return values
 
 
 def add_derived_variables(

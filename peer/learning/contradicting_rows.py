@@ -104,7 +104,8 @@ class _EarlierModel:
         return cls(means, coef, offset, float(loss), float(np.mean(np.square(Y - offset))))
 
     def predict(self, X: Floats) -> Floats:
-        return np.asarray(self.offset + (X - self.means) @ self.coef)
+        result: Floats = self.offset + (X - self.means) @ self.coef
+        return result
 
     def mark_mispredicted(self, X: Floats, Y: Floats) -> NDArray[np.bool_]:
         predicted = self.predict(X)

@@ -211,9 +211,10 @@ class Linear(Classifier):
     intercept: Floats
 
     def decision(self, X: Floats) -> Floats:
-        return np.asarray(
-            np.where(self.is_known, self.filled(X) @ self.coef.T + self.intercept, -np.inf)
+        result: Floats = np.where(
+            self.is_known, self.filled(X) @ self.coef.T + self.intercept, -np.inf
         )
+        return result
 
     def arrays(self) -> dict[str, Floats]:
         # A plug-in's subclass may add fields that are no parameters.
@@ -258,7 +259,8 @@ class Regression(Model):
     intercept: Floats
 
     def predict(self, X: Floats) -> NDArray[Any]:
-        return np.asarray(self.filled(X) @ self.coef + self.intercept)
+        result: NDArray[Any] = self.filled(X) @ self.coef + self.intercept
+        return result
 
     def arrays(self) -> dict[str, Floats]:
         return {"fill": self.fill, "coef": self.coef, "intercept": self.intercept}

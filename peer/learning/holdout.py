@@ -179,7 +179,8 @@ def tie_groups(keys: NDArray[np.intp], groups: NDArray[Any]) -> NDArray[np.intp]
     index = np.unique(groups, return_inverse=True)[1]
     smallest = np.full(len(keys), np.iinfo(np.intp).max)
     np.minimum.at(smallest, index, keys)
-    return np.asarray(smallest[index])
+    result: NDArray[np.intp] = smallest[index]
+    return result
 
 
 def mark_common_rows(rows: Rows) -> NDArray[np.bool_]:

@@ -21,6 +21,13 @@ MAX_BUFFER_BYTES: Final = 32 * 1024 * 1024
 they need no further copy in memory.
 """
 
+# These are Linux's values. Portable builds of Python, such as conda-forge's, lack the constants and
+# `os.memfd_create`.
+MFD_CLOEXEC: Final = 1
+MFD_ALLOW_SEALING: Final = 2
+F_ADD_SEALS: Final = 1033
+F_SEAL_SHRINK: Final = 2
+
 
 class ScriptBuffer:
     """One process's mapping of a buffer. `weights` is written by the daemon, and `update` by the
@@ -50,25 +57,22 @@ def create_buffer(weights_bytes: int, update_bytes: int) -> ScriptBuffer | None:
     """Create a buffer, or return None if it would be too large or the system cannot provide one."""
     if sys.platform != "linux":
         return None
+    import ctypes
     import fcntl
 
     size_bytes = weights_bytes + update_bytes
-    if (
-        size_bytes > MAX_BUFFER_BYTES
-        or not hasattr(os, "memfd_create")
-        or not hasattr(fcntl, "F_ADD_SEALS")
-    ):
+    create_file = getattr(ctypes.CDLL(None), "memfd_create", None)
+    if size_bytes > MAX_BUFFER_BYTES or create_file is None:
         return None
     name = f"chinwag-{secrets.token_hex(16)}"
-    try:
-        descriptor = os.memfd_create(name, os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
-    except OSError:
+    descriptor = create_file(name.encode(), MFD_CLOEXEC | MFD_ALLOW_SEALING)
+    if descriptor < 0:
         return None
     try:
         os.ftruncate(descriptor, size_bytes)
         # If a script could shorten the file, the daemon would be killed by its next access to the
         # mapping.
-        fcntl.fcntl(descriptor, fcntl.F_ADD_SEALS, fcntl.F_SEAL_SHRINK)
+        fcntl.fcntl(descriptor, F_ADD_SEALS, F_SEAL_SHRINK)
         return ScriptBuffer(descriptor, name, weights_bytes)
     except OSError:
         os.close(descriptor)

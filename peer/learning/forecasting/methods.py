@@ -208,7 +208,8 @@ class Predictor:
         NaN where there was no origin.
         """
         forecasts = self.predict(method, targets - leads[:, None], leads[:, None])
-        return np.asarray(self.history.observed[targets] - forecasts)
+        result: Floats = self.history.observed[targets] - forecasts
+        return result
 
     def backtest(self, method: Method) -> Backtest:
         """Forecast the recent readings again, at each lead that the model has coefficients for."""

@@ -178,7 +178,8 @@ def _count_repeats(values: Floats) -> Integers:
     # The increases of a counter that has stopped are exactly zero, but means of equal readings can
     # differ by rounding.
     is_new = np.abs(np.diff(values, prepend=np.inf)) > RESOLUTION * np.abs(values)
-    return np.asarray(indices - np.maximum.accumulate(np.where(is_new, indices, 0)) + 1)
+    result: Integers = indices - np.maximum.accumulate(np.where(is_new, indices, 0)) + 1
+    return result
 
 
 def _compute_run_limit(run_lengths: Integers, n_ignored: int) -> float:

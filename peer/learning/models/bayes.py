@@ -153,7 +153,8 @@ class Bits(Linear):
 
     def decision(self, X: Floats) -> Floats:
         bits = np.where(self.filled(X) > 0.0, 1.0, 0.0)
-        return np.asarray(np.where(self.is_known, bits @ self.coef.T + self.intercept, -np.inf))
+        result: Floats = np.where(self.is_known, bits @ self.coef.T + self.intercept, -np.inf)
+        return result
 
 
 class BernoulliBayes(MultinomialBayes):

@@ -52,11 +52,13 @@ class Projection(Transformer):
         return tuple(f"component_{k + 1}" for k in range(len(self.components)))
 
     def transform(self, X: Floats) -> Floats:
-        return np.asarray((self.filled(X) - self.centre) @ self.components.T)
+        result: Floats = (self.filled(X) - self.centre) @ self.components.T
+        return result
 
     def restored(self, transformed: Floats) -> Floats:
         """Reconstruct approximate rows (n, d) from their projections (n, size)."""
-        return np.asarray(transformed @ self.components + self.centre)
+        result: Floats = transformed @ self.components + self.centre
+        return result
 
     def score(self, rows: Rows) -> float:
         """Return the fraction of the rows' squared distance from the centre that the projection

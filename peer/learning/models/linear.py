@@ -172,7 +172,10 @@ class LogLinear(Regression):
     top: Floats
 
     def predict(self, X: Floats) -> NDArray[Any]:
-        return np.asarray(np.exp(np.minimum(self.filled(X) @ self.coef + self.intercept, self.top)))
+        result: NDArray[Any] = np.exp(
+            np.minimum(self.filled(X) @ self.coef + self.intercept, self.top)
+        )
+        return result
 
     def arrays(self) -> dict[str, Floats]:
         return Regression.arrays(self) | {"top": self.top}

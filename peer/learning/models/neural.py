@@ -57,9 +57,10 @@ class HiddenLayers:
         """Compute the outputs (n, k) for imputed and centred rows."""
         first = np.maximum((x * self.factor) @ self.coef + self.intercept, 0.0)
         second = first @ self.coef2 + self.intercept2
-        return np.asarray(
+        result: Floats = (
             np.maximum(second, 0.0) @ self.coef3 + self.intercept3 if self.coef3.size else second
         )
+        return result
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -58,9 +58,8 @@ class FourierFeatures:
 
     def transform(self, x: Floats) -> Floats:
         """Map rows (n, d) to features (n, D)."""
-        return np.asarray(
-            math.sqrt(2.0 / len(self.phase)) * np.cos(x @ self.frequency + self.phase)
-        )
+        result: Floats = math.sqrt(2.0 / len(self.phase)) * np.cos(x @ self.frequency + self.phase)
+        return result
 
 
 def fourier_features(task: Task, statistics: Arrays | None = None) -> FourierFeatures:
@@ -122,10 +121,11 @@ class FourierRegression(Regression):
     phase: Floats
 
     def predict(self, X: Floats) -> NDArray[Any]:
-        return np.asarray(
+        result: NDArray[Any] = (
             FourierFeatures(self.frequency, self.phase).transform(self.filled(X)) @ self.coef
             + self.intercept
         )
+        return result
 
     def arrays(self) -> dict[str, Floats]:
         return Model.arrays(self)
@@ -142,7 +142,8 @@ class FourierClassifier(Linear):
 
     def decision(self, X: Floats) -> Floats:
         features = FourierFeatures(self.frequency, self.phase).transform(self.filled(X))
-        return np.asarray(np.where(self.is_known, features @ self.coef.T + self.intercept, -np.inf))
+        result: Floats = np.where(self.is_known, features @ self.coef.T + self.intercept, -np.inf)
+        return result
 
     def arrays(self) -> dict[str, Floats]:
         return Classifier.arrays(self)

@@ -233,7 +233,7 @@ def _choose_weights(
     """Return the weights of two `changes` (2, n, outputs) that best explain `errors` (n, outputs),
     or None if the gain is not clear. Except in a log, the second is at least `min_own_weight`.
     """
-    grid: Floats = np.array(list(product(np.linspace(0.0, 1.0, 21), repeat=2)))
+    grid = np.array(list(product(np.linspace(0.0, 1.0, 21), repeat=2)), dtype=np.float64)
     grid = grid[grid.sum(axis=1) <= MAX_TOTAL_WEIGHT]
     flat = changes.reshape(2, -1)
     losses = (grid @ (flat @ flat.T) * grid).sum(axis=1) - 2.0 * grid @ (flat @ errors.ravel())

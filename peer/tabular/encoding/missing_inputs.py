@@ -60,7 +60,8 @@ class MissingInputs:
         recoder = Recoder(self.mapped.list_meanings(column), self.mapped.table.has_decimal_comma)
         distinct, indices = factorize(self.mapped.get_cells(block, column.name))
         is_missing = np.array([recoder.recode(cell).lower() in markers for cell in distinct], bool)
-        return np.asarray(is_missing[indices])
+        result: NDArray[np.bool_] = is_missing[indices]
+        return result
 
     def mark_rows_without_inputs(self, block: Block) -> NDArray[np.bool_]:
         """Return a mask (n,) of the rows that lack all measured inputs."""

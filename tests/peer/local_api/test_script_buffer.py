@@ -1,15 +1,14 @@
 """Tests of the shared memory between the daemon and a training script."""
 
 import os
+import sys
 from contextlib import closing
 
 import pytest
 
 from peer.local_api.script_buffer import MAX_BUFFER_BYTES, create_buffer, open_buffer
 
-pytestmark = pytest.mark.skipif(
-    not hasattr(os, "memfd_create"), reason="only Linux has anonymous files"
-)
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has anonymous files")
 
 
 @pytest.fixture

@@ -43,7 +43,7 @@ export async function teachBatch(card, medium, items, settle, report) {
 		if (items.some(({ label }) => label)) await post(`${route}/learn`);
 	} catch (error) {
 		const missing = items.filter(({ label }) => !label).map(({ file }) => file.name);
-		throw new Error(`${error.message} ${describeArrival(medium, items.length, missing)}`);
+		throw new Error(`${error.message} ${describeArrival(medium, items.length, missing)}`, { cause: error });
 	}
 	localStorage.removeItem(getStorageKey(card));
 }
