@@ -272,7 +272,9 @@ class TrainerJobs:
             is_published and not isinstance(query, PredictNewest)
         )
         is_replaced = is_outgoing and table.is_variant_private
-        index = None if needs_rows or is_replaced else await self.served.refresh(task)
+        if is_replaced:
+            needs_rows = isinstance(query, ExportModel) or not self._is_shared_plain(task, table)
+        index = None if needs_rows else await self.served.refresh(task)
         arrays = self._get_served_arrays(task)
         if arrays is None:
             return None
@@ -292,9 +294,14 @@ class TrainerJobs:
         notes = []
         if task != newest:
             notes.append(EARLIER_REVISION_NOTE)
-        if index and index.problem:
+        if index and index.problem and not is_replaced:
             notes.append(describe_fallback(index.variant, index.problem))
         return cast("R | JobFailed", _annotate(response.result, notes, version))
+
+    def _is_shared_plain(self, task_id: TaskId, table: TaskTable) -> bool:
+        """Return True if the shared model follows from its arrays, under the owner's settings."""
+        task = self._node.built_in_tasks.get(task_id)
+        return task is not None and Serving(**table.serving | {"use": "shared"}).is_plain(task)
 
     def _count_kept_model(self, task: TaskId, query: ModelQuery[Any]) -> ModelQuery[Any]:
         """Give the export of a kept model its own numbers of devices and rows, and its version."""

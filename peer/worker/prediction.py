@@ -5,6 +5,7 @@ queries that need those rows.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 from typing import Any, Final
 
@@ -115,12 +116,20 @@ class RowPredictor:
                 continue
             settings = get_target_serving(msgspec.structs.asdict(serving), index)
             variant = server.select(model, settings)
-            margin = estimate_margin(variant, server.split.test)
-            baseline_margin = estimate_margin(baseline, server.split.test)
-            imputed = {} if margin is None else estimate_imputed_margins(variant, server.split.test)
-            targets[index] = ServedTarget(
-                variant, baseline, margin, baseline_margin, has_labels=True, imputed_margins=imputed
+            test = server.split.test
+            margin, imputed = _estimate_margins(variant, test)
+            target = ServedTarget(
+                variant,
+                baseline,
+                margin,
+                estimate_margin(baseline, test),
+                has_labels=True,
+                imputed_margins=imputed,
             )
+            if target.variant != "shared":
+                margin, imputed = _estimate_margins(model, test)
+                target = replace(target, shared_margin=margin, shared_imputed_margins=imputed)
+            targets[index] = target
         form = self.describe_form(shared[min(shared)])
         return ServedModel(self.task, targets, form, self._conventions)
 
@@ -233,6 +242,12 @@ class RowPredictor:
         if not any(is_hour):
             return FormField(name=name, kind="date")
         return FormField(name=name, kind="time" if all(is_hour) else "moment")
+
+
+def _estimate_margins(model: Model, test: Rows) -> tuple[float | None, Mapping[str, float]]:
+    """Return the margin of a regression, and its margins without each input."""
+    margin = estimate_margin(model, test)
+    return margin, {} if margin is None else estimate_imputed_margins(model, test)
 
 
 def _describe_source_field(column: StudyColumn) -> FormField:

@@ -36,7 +36,8 @@ class ServedTarget:
     """The served model of one target, and the model of this device's rows alone (`baseline`).
 
     The margins bound the errors of both on the test rows of a regression. `imputed_margins` are
-    those of the served model without each input.
+    those of the served model without each input. If that is another variant, the last two fields
+    hold the margins of the shared model, which answers other people's rows.
     """
 
     model: Model
@@ -45,6 +46,8 @@ class ServedTarget:
     baseline_margin: float | None = None
     has_labels: bool = False
     imputed_margins: Mapping[str, float] = field(default_factory=dict)
+    shared_margin: float | None = None
+    shared_imputed_margins: Mapping[str, float] = field(default_factory=dict)
 
     @property
     def variant(self) -> str:
@@ -70,8 +73,12 @@ class ServedModel:
         return find_input_limits(self.first.model, own_values)
 
     def with_shared(self, shared: Model) -> ServedModel:
-        """Return a copy that serves a newer shared model of a task with one target."""
-        return replace(self, targets={0: replace(self.first, model=shared)})
+        """Return a copy that serves the newest shared model of a task with one target."""
+        target = replace(self.first, model=shared)
+        if self.first.variant != "shared":
+            margins = target.shared_imputed_margins
+            target = replace(target, margin=target.shared_margin, imputed_margins=margins)
+        return replace(self, targets={0: target})
 
 
 class _ModelEntry(msgspec.Struct, frozen=True):
@@ -89,6 +96,8 @@ class _TargetEntry(msgspec.Struct, frozen=True):
     baseline_margin: float | None
     has_labels: bool
     imputed_margins: Mapping[str, float] = {}
+    shared_margin: float | None = None
+    shared_imputed_margins: Mapping[str, float] = {}
 
 
 class _Contents(msgspec.Struct, frozen=True):
@@ -150,6 +159,8 @@ def _encode(served: ServedModel, index: ServedIndex, report: Mapping[str, Any] |
             target.baseline_margin,
             target.has_labels,
             target.imputed_margins,
+            target.shared_margin,
+            target.shared_imputed_margins,
         )
     conventions = served.conventions or InputConventions({}, {})
     older = cast(InputConventions, conventions[:-3])
@@ -194,6 +205,8 @@ def _decode(task: Task, content: bytes) -> ServedModel:
             entry.baseline_margin,
             entry.has_labels,
             entry.imputed_margins,
+            entry.shared_margin,
+            entry.shared_imputed_margins,
         )
     conventions = contents.conventions and contents.conventions._replace(
         numbers=contents.numbers, unlisted=contents.unlisted, own_values=contents.own_values

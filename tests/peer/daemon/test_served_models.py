@@ -124,6 +124,18 @@ def test_answer_waits_for_other_work_only_after_a_deletion(device, n_rows, n_ren
     assert device.n_renewals == before + n_renewals
 
 
+def test_stored_variant_holds_the_margin_of_the_shared_model(device):
+    device.choose(use="auto")
+    device.refresh()
+    stored = read_served_model(device.file, TASK)
+    device.choose(use="shared")
+    device.refresh()
+    shared = read_served_model(device.file, TASK).first
+    replaced = stored.with_shared(shared.model).first
+    assert stored.first.margin < shared.margin
+    assert (replaced.margin, replaced.imputed_margins) == (shared.margin, shared.imputed_margins)
+
+
 def test_model_is_compared_with_auto_only_after_its_training(device):
     device.is_training = True
     device.choose(use="shared")

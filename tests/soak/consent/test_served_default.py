@@ -75,7 +75,9 @@ def test_only_a_named_variant_leaves_the_device(sites, tmp_path, options, is_sha
         return sites.network.loop.run_until_complete(jobs.ask_model(task, query, **keywords))
 
     assert ask(row).variant != "shared"
-    assert (ask(row, is_published=True).variant == "shared") == is_shared
+    with patch.object(jobs.trainer, "run", wraps=jobs.trainer.run) as run:
+        assert (ask(row, is_published=True).variant == "shared") == is_shared
+    assert run.call_args.args[0].job.is_stored, "Any other job would wait for training."
     exported = ask(ExportModel("npz", str(tmp_path / "model"), {}))
     assert (exported.variant == "shared") == is_shared
     with patch("peer.home.store.read_saved", lambda home: owner.disk.saved()):
