@@ -134,7 +134,7 @@ def list_rivals() -> Iterator[Any]:
     for alpha in (0.001, 0.01, 0.1, 0.3, 1.0, 3.0):
         yield RidgeClassifier(alpha=alpha)
     for inverse in (10.0, 100.0, 1000.0):
-        yield LogisticRegression(C=inverse)
+        yield LogisticRegression(alpha=1 / inverse)
     for inverse in (1.0, 10.0):
         yield LinearSVC(C=inverse, random_state=0)
     for shrinkage in (0.1, 0.3, 0.6, 0.9):

@@ -104,6 +104,7 @@ def _make_estimator(model: str, alpha: float, rows: int) -> Any:
         from sklearn.naive_bayes import GaussianNB
 
         return GaussianNB()
+    from sklearn.linear_model import LogisticRegression
     from sklearn.pipeline import make_pipeline
     from sklearn.preprocessing import StandardScaler
 
@@ -112,21 +113,8 @@ def _make_estimator(model: str, alpha: float, rows: int) -> Any:
 
         return make_pipeline(StandardScaler(), MLPClassifier(alpha=alpha, random_state=0))
     # Chinwag adds the penalty to the mean loss, whereas scikit-learn adds it to the total loss.
-    classifier = build_logistic_regression(rows * alpha, max_iter=2000)
+    classifier = LogisticRegression(alpha=rows * alpha, max_iter=2000)
     return make_pipeline(StandardScaler(), classifier)
-
-
-def build_logistic_regression(penalty: float, **parameters: Any) -> Any:
-    """Create scikit-learn's logistic regression with an L2 penalty of the given strength on the
-    total loss.
-    """
-    from sklearn.linear_model import LogisticRegression
-
-    classifier = LogisticRegression(**parameters)
-    # scikit-learn 1.10 deprecates C in favour of its inverse, alpha, which 1.9 does not have.
-    if "alpha" in classifier.get_params():
-        return classifier.set_params(alpha=penalty)
-    return classifier.set_params(C=1 / penalty)
 
 
 def _main(argv: list[str]) -> None:

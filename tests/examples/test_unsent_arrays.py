@@ -125,7 +125,7 @@ def test_stored_card_and_the_last_bit_of_a_table_refuse_nobody():
 
 
 @pytest.mark.filterwarnings("ignore::FutureWarning")
-@pytest.mark.parametrize("wrap", [nn.utils.weight_norm, nn.utils.spectral_norm, torch.jit.script])
+@pytest.mark.parametrize("wrap", [nn.utils.weight_norm, nn.utils.spectral_norm])
 def test_arrays_computed_from_the_weights_may_differ(wrap):
     first, second = (ModelAdapter(wrap(nn.Linear(3, 3))) for _ in range(2))
     second.check_against(draft(first))

@@ -20,9 +20,9 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 from sklearn.discriminant_analysis import LinearDiscriminantAnalysis
+from sklearn.linear_model import LogisticRegression
 from sklearn.preprocessing import StandardScaler
 
-from peer.demo.digits import build_logistic_regression
 from scenarios.lan import Host, Lan
 from scenarios.testbed.devices import Device, provision_network, until
 
@@ -288,7 +288,7 @@ def logistic(rows: list[Pumps], X: NDArray[np.float64]) -> NDArray[np.str_]:
     """Predict `X` with a scikit-learn logistic regression fitted on the pooled rows."""
     X_all, y = np.concatenate([p.X for p in rows]), np.concatenate([p.y for p in rows])
     scaler = StandardScaler().fit(X_all)
-    found = build_logistic_regression(0.001 * len(y), max_iter=2000).fit(scaler.transform(X_all), y)
+    found = LogisticRegression(alpha=0.001 * len(y), max_iter=2000).fit(scaler.transform(X_all), y)
     return np.asarray(found.predict(scaler.transform(X)))
 
 

@@ -13,8 +13,8 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import pytest
+from sklearn.linear_model import LogisticRegression
 
-from peer.demo.digits import build_logistic_regression
 from peer.learning.models import fit
 from peer.learning.models.base import CohortInfo
 from peer.learning.secagg.multi_step_algorithm import run_locally
@@ -131,7 +131,7 @@ class Project:
         # Chinwag scales rows to a norm of 4 and fits one weight vector per class, which halves the
         # penalty on their difference.
         scaled *= 4 / np.sqrt(len(FEATURES))
-        reference = build_logistic_regression(0.01 * len(rows) / 2, tol=1e-10).fit(
+        reference = LogisticRegression(alpha=0.01 * len(rows) / 2, tol=1e-10).fit(
             scaled, rows.preterm
         )
         self.wait(ANALYST, name, peers=len(sites), rows_total=len(rows))

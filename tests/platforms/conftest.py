@@ -68,7 +68,7 @@ def arm(cache, lan, folder):
     device = Device(
         "arm",
         lan.hosts[2],
-        [cache / "arm/usr/bin/emulated-python"],
+        [cache / "arm/python/bin/emulated-python"],
         folder / "arm",
         build_environment(cache),
     )

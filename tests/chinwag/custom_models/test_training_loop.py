@@ -4,7 +4,7 @@ loopback.
 
 import json
 import math
-import os
+import sys
 import time
 from contextlib import closing
 from pathlib import Path
@@ -187,7 +187,7 @@ def test_scripts_with_and_without_shared_memory_train_together(peers, monkeypatc
     models = [make_model() for _ in peers]
     train_together(peers, "mixed", models, add_index, 3)
     assert np.allclose([model["body"] for model in models], 3.0)
-    assert len(addresses) == (3 if hasattr(os, "memfd_create") else 0)
+    assert len(addresses) == (3 if sys.platform == "linux" else 0)
     until(
         lambda: (
             not any(

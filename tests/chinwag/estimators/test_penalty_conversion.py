@@ -16,7 +16,7 @@ COUNTS = np.random.default_rng(1).poisson(np.exp(1 + X[:, 0] / 2))
 def test_logistic(n_classes, factor):
     y = np.minimum(COUNTS // 3, n_classes - 1)
     ours = GossipClassifier("logistic", alpha=ALPHA).fit(X, y)
-    theirs = LogisticRegression(C=factor / (ALPHA * N * D), tol=1e-8).fit(scale(X), y)
+    theirs = LogisticRegression(alpha=ALPHA * N * D / factor, tol=1e-8).fit(scale(X), y)
     np.testing.assert_allclose(ours.predict_proba(X), theirs.predict_proba(scale(X)), atol=1e-3)
 
 

@@ -13,12 +13,12 @@ from typing import Any
 
 import numpy as np
 import pytest
+from sklearn.linear_model import LogisticRegression
 
 from peer.core import events as ev
 from peer.core.events import LinkId, Seconds, TaskId
 from peer.core.jobs import JobFailed, LoadRows
 from peer.core.node import HOUSEKEEPING_S
-from peer.demo.digits import build_logistic_regression
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
 from protocol.backward_compat import LATER_CARDS
@@ -663,7 +663,7 @@ def test_garbage_from_a_neighbour_ends_that_link_only() -> None:
 def test_gossip_sgd_matches_pooled_baseline(trained_group) -> None:
     group = trained_group
     pooled = (
-        build_logistic_regression(0.01 * len(everything.y))
+        LogisticRegression(alpha=0.01 * len(everything.y))
         .fit(everything.X, everything.y)
         .score(everything.X, everything.y)
     )

@@ -2,9 +2,9 @@
 
 import numpy as np
 import pytest
+from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import roc_auc_score
 
-from peer.demo.digits import build_logistic_regression
 from peer.vertical import models
 
 
@@ -14,7 +14,7 @@ def test_calibration_and_auc_match_sklearn():
     y = (0.3 * scores[:, 0] - 1 > random.logistic(size=2000)).astype(int)
     calibrated = models.compute_probabilities(scores, models.fit_calibration(scores, np.eye(2)[y]))
     np.testing.assert_allclose(
-        calibrated, build_logistic_regression(1e-6).fit(scores, y).predict_proba(scores), atol=0.005
+        calibrated, LogisticRegression(alpha=1e-6).fit(scores, y).predict_proba(scores), atol=0.005
     )
     assert models.compute_score(scores, np.eye(2)[y]) == (
         "auc",

@@ -13,7 +13,6 @@ from sklearn.model_selection import train_test_split
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 
-from peer.demo.digits import build_logistic_regression
 from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Classifier
 from peer.learning.learners.layers import standardize
@@ -276,8 +275,8 @@ def test_local_baseline_matches_sklearn(make_task, name):
     model = fit(task, statistics, fit_local_baseline(task, rows, statistics))
     x = standardize(compute_scaling(task, statistics), X)
     columns = 1 if len(task.target.classes) > 2 else 2
-    reference = build_logistic_regression(
-        task.alpha * len(y) / columns, max_iter=10_000, tol=1e-8
+    reference = LogisticRegression(
+        alpha=task.alpha * len(y) / columns, max_iter=10_000, tol=1e-8
     ).fit(x, y)
     assert isinstance(model, Classifier)
     np.testing.assert_allclose(model.predict_proba(X), reference.predict_proba(x), atol=1e-4)
