@@ -79,7 +79,7 @@ class Owner:
 
 
 @contextmanager
-def _create_owners(source_tree: Path) -> Iterator[list[Owner]]:
+def create_owners(source_tree: Path) -> Iterator[list[Owner]]:
     # The kernel counts no writes to a file system in memory, which /tmp often is.
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder, Lan(3) as lan:
         yield [Owner(host, Path(folder, host.name), source_tree) for host in lan.hosts]
@@ -87,9 +87,9 @@ def _create_owners(source_tree: Path) -> Iterator[list[Owner]]:
 
 def measure_first_model(source_tree: Path, tables: list[Path], model: str) -> Cost:
     """Measure the device with the first of three tables. `model` is "lda" or `TREES`."""
-    with _create_owners(source_tree) as owners:
+    with create_owners(source_tree) as owners:
         meter = HostMeter(owners[0].host)
-        _train(owners, tables, model)
+        train_first_model(owners, tables, model)
         meter.wait_for_rest()
         meter.stop()
         return meter.take_lap()
@@ -97,11 +97,11 @@ def measure_first_model(source_tree: Path, tables: list[Path], model: str) -> Co
 
 def measure_table(source_tree: Path, tables: list[Path], model: str) -> TableCosts:
     """Measure the first model as `measure_first_model` does, and then an append and a restart."""
-    with _create_owners(source_tree) as owners:
+    with create_owners(source_tree) as owners:
         large = owners[0]
         source = Path(shutil.copy(tables[0], large.home.parent))
         meter = HostMeter(large.host)
-        _train(owners, [source, *tables[1:]], model)
+        train_first_model(owners, [source, *tables[1:]], model)
         meter.wait_for_rest()
         first_model = meter.take_lap()
         _append_rows(source, owners[1])
@@ -116,7 +116,7 @@ def measure_table(source_tree: Path, tables: list[Path], model: str) -> TableCos
     return TableCosts(first_model, append, restart)
 
 
-def _train(owners: list[Owner], tables: list[Path], model: str) -> None:
+def train_first_model(owners: list[Owner], tables: list[Path], model: str) -> None:
     """Set up the devices, and wait for their first joint model."""
     large, *others = owners
     output = large.run("setup", "--devices", 2, "--data", tables[0], "--mine", "--yes")

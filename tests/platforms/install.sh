@@ -30,7 +30,7 @@ install_windows_python() {
     MAMBA_ROOT_PREFIX=$PWD/mamba micromamba create --quiet --yes --platform win-64 --prefix "$PWD/windows" \
         --channel conda-forge "python=$python_version"
     # Wine confuses lib with Lib, and a WMI query prevents Python from exiting.
-    rm -r windows/lib windows/DLLs/_wmi.pyd
+    rm -rf windows/lib windows/DLLs/_wmi.pyd
     # Wine 8 lacks this library, from which cryptography takes its random numbers.
     printf 'LIBRARY bcryptprimitives.dll\nEXPORTS\nProcessPrng = advapi32.SystemFunction036\n' > windows/random.def
     ld -m i386pep --shared -e 0 -o windows/bcryptprimitives.dll windows/random.def
