@@ -54,9 +54,11 @@ def test_rules_allow_exactly_the_cards_that_peers_accept(model, monkeypatch):
 
 
 def test_reference_page_is_current():
-    assert (Path(__file__).parents[3] / "docs/reference/task-options.md").read_text(
-        "utf-8"
-    ) == render_page() + "\n"
+    page = (Path(__file__).parents[3] / "docs/reference/model-settings.md").read_text("utf-8")
+    documented = page.partition("<!-- table: options -->\n")[2].partition("<!-- end -->")[0]
+    generated = render_page()
+    tables = generated[generated.index("## Models and options") :]
+    assert documented == tables + "\n"
 
 
 def test_overridden_options_are_reported():
