@@ -1,4 +1,4 @@
-# A Chinwag peer. See docs/guides/service.md.
+# A Chinwag peer. See docs/guides/fleet.md.
 FROM python:3.14-slim
 COPY . /source
 RUN pip install --no-cache-dir /source \

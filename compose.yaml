@@ -1,4 +1,4 @@
-# A Chinwag peer. See docs/guides/service.md for the first start.
+# A Chinwag peer. See docs/guides/fleet.md for the first start.
 services:
   chinwag:
     build:

@@ -39,6 +39,7 @@ from peer.drafting.options import TaskOptions, UpdatePolicy
 from peer.drafting.rules import apply_rules
 from peer.home.config import DEFAULT_HOLDOUT
 from peer.learning.encoded_dataset import Rows
+from peer.learning.models import fit
 from peer.learning.models.base import CohortInfo
 from peer.learning.multi_model_tasks.device_partition import DevicePartition
 from peer.learning.multi_model_tasks.multi_target import admit_targets, select_target
@@ -55,6 +56,7 @@ from protocol.secagg.cohort import MAX_COHORT_SIZE
 from scenarios.datasets import concatenate_rows
 from scenarios.partition import MIN_ROWS_PER_PEER, partition_rows
 from scenarios.sim.inputs_and_results import PeerPlan, World
+from scenarios.sim.scoring import Scorer
 from scenarios.sim.simulator import Simulation, make_member_identity
 
 from .caller_warnings import warn_caller
@@ -93,6 +95,11 @@ AGREEMENT_TOLERANCE: Final = 0.005
 """Gossip has converged once the mean score has moved less than `LEVEL_TOLERANCE` over so many
 samples, and the worst peer is this close to it. Twice the first tolerance lost half a point on a
 plateau of a skewed partition.
+"""
+
+LOSS_TOLERANCE: Final = 0.002
+"""The relative change of a classifier's log loss over those samples. Accuracy is also level while a
+model still predicts only the majority class.
 """
 
 SAMPLE_EVERY_EXCHANGES: Final = 4
@@ -447,6 +454,7 @@ class _FitSimulation(Simulation):
         self._on_progress, self._target_exchanges = on_progress, exchanges
         self.is_finished = False
         self.history: list[HistoryPoint] = []
+        self._losses: list[float] = []
         for host in self.hosts:
             host.trainer.reports_baseline = False
 
@@ -489,6 +497,7 @@ class _FitSimulation(Simulation):
             point |= {"mean": fmean(scores), "worst": min(scores)}
         if not self.history or self.history[-1]["seconds"] < now:
             self.history.append(point)
+            self._record_loss()
         score = f", score {point['mean']:.3f}" if scores else ""
         self._on_progress(
             f"{len(self.hosts)} simulated peers: {self.exchanges[0]} exchanges{score}"
@@ -509,7 +518,19 @@ class _FitSimulation(Simulation):
             return False
         means = [point["mean"] for point in points]
         is_level = max(means) - min(means) < LEVEL_TOLERANCE
+        losses = self._losses[-LEVEL_SAMPLES:]
+        if losses and max(losses) > (1.0 + LOSS_TOLERANCE) * min(losses):
+            return False
         return is_level and points[-1]["mean"] - points[-1]["worst"] < AGREEMENT_TOLERANCE
+
+    def _record_loss(self) -> None:
+        """Record the log loss of the first peer's gossiped classifier."""
+        first = self.hosts[0]
+        published = self.get_published_model(first)
+        is_gossiped = published is not None and published[1] and not self.task.has_private_sums
+        if published is not None and is_gossiped and self.task.is_classification:
+            model = fit(self.task, *published)
+            self._losses.append(Scorer("log_loss").score(model, first.trainer.test))
 
     def _meets_criteria(self, peer: int) -> bool:
         """Return True if a peer has completed the requested exchanges or its statistics have

@@ -1,6 +1,6 @@
-"""The reference page on which task options go together, generated from the table of rules.
+"""The tables of the task options that go together, generated from the table of rules.
 
-Regenerate it with `python -m peer.drafting.feature_matrix > docs/reference/task-options.md`.
+`python -m peer.drafting.feature_matrix` prints their block of docs/reference/model-settings.md.
 """
 
 from __future__ import annotations
@@ -36,10 +36,6 @@ COLUMNS: Final[Mapping[str, Mapping[str, Any]]] = {
 """The options that each column of the matrix adds."""
 
 INTRODUCTION: Final = """\
-# Task options
-
-This page is generated from `peer/drafting/rules.py`, which the CLI, the page, revisions, the estimators and scenario files all use.
-
 ## Models and options
 
 Each cell lists the modes in which a model supports an option: O is an open task, S secure aggregation and D differential privacy."""
@@ -60,7 +56,7 @@ def list_modes(model: str, column: str) -> str:
 
 
 def render_page() -> str:
-    """Return the page as Markdown."""
+    """Return the tables as Markdown."""
     models_by_cells: dict[tuple[str, ...], list[str]] = {}
     for model in KINDS:
         cells = tuple(list_modes(model, column) or "–" for column in COLUMNS)

@@ -1,7 +1,7 @@
 """The one table of rules on which task options go together.
 
 Every interface passes its options through `apply_rules`, so none of them ignores or replaces an
-option in silence. The feature matrix in docs/reference/task-options.md is generated from this
+option in silence. The feature matrix in docs/reference/model-settings.md is generated from this
 table. `Task.validate` remains the final check, because peers apply it to the cards that they
 receive.
 """

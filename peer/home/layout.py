@@ -81,7 +81,7 @@ ENTRIES: Final = (
         is_moved=True,
     ),
     HomeEntry("splits.json", "the choice of held-out rows", is_moved=True),
-    HomeEntry("snapshots", "copies and hashes of released rows", is_moved=True),
+    HomeEntry("snapshots", "copies and hashes of contributed rows", is_moved=True),
     HomeEntry("studies", "the frozen rows of studies", is_moved=True),
     HomeEntry("vertical", "the tables and models of vertical tasks", is_moved=True),
     # Data files. The settings name them by their absolute paths, so they stay in place like any

@@ -94,8 +94,9 @@ def _require_unicode(dataset: Dataset, source: Source, cells: tuple[bytes, ...])
         for encoding in dict.fromkeys([WESTERN, guess])
     ]
     confirmed = _select(Source.parse(dataset.source), guess)
+    advice = "Name the one that reads it rightly, or utf-8 if those are stray bytes."
     raise DataError(
-        f"{source.label} is not UTF-8, so confirm its encoding once: {'; '.join(readings)}.",
+        f"{source.label} is not UTF-8, so confirm its encoding once: {'; '.join(readings)}. {advice}",
         shlex.join(["chinwag", "data", "add", str(confirmed)]),
     )
 

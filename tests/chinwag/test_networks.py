@@ -15,6 +15,7 @@ import pytest
 from sklearn.base import clone
 from sklearn.datasets import load_diabetes, load_digits, load_iris
 from sklearn.linear_model import SGDClassifier, SGDRegressor
+from sklearn.metrics import roc_auc_score
 from sklearn.model_selection import cross_validate
 from sklearn.naive_bayes import GaussianNB
 from sklearn.neural_network import MLPClassifier
@@ -147,6 +148,14 @@ def test_simulation_is_deterministic_given_seed(rows: Any) -> None:
 def test_fit_stops_after_requested_exchanges(rows: Any) -> None:
     fitted_model = GossipClassifier("lda", exchanges=6, network=Network.local(4)).fit(*rows)
     assert 6 <= fitted_model.n_exchanges_ < 20
+
+
+@pytest.mark.slow
+def test_fit_goes_on_while_only_the_majority_class_is_predicted() -> None:
+    X = np.random.default_rng(0).normal(size=(5000, 8))
+    y = X[:, 0] * X[:, 1] > 2.2
+    model = GossipClassifier("mlp-classifier", network=Network.local(4)).fit(X[:2000], y[:2000])
+    assert roc_auc_score(y[2000:], model.predict_proba(X[2000:])[:, 1]) > 0.85
 
 
 @pytest.mark.slow

@@ -139,9 +139,21 @@ def add(
     summary = f"The dataset {out.strong(dataset.name)} reads {dataset.source}: {plural(result.rows, 'row')}."
     out.print_result(unwrap_response(result), summary, *_format_mapping(dataset), *result.notes)
     out.print_info(*describe_unread_media(source))
+    _warn_of_running_work(out, dataset, [name for name in mapping if name in dataset.withheld])
     if replace:
         _print_replacement_notes(out, dataset.used_by)
     out.next(shlex.join(["chinwag", "data", "check", dataset.name]), "to see how it is read")
+
+
+def _warn_of_running_work(out: CommandOutput, dataset: DatasetSummary, columns: list[str]) -> None:
+    """Name the accepted work that may still read newly withheld columns, and how to end that."""
+    for use in dataset.used_by:
+        entries = [f"{name}=NA" for name in columns if use.map.get(name) != "NA"]
+        if entries:
+            command = shlex.join(["chinwag", "data", "map", use.name, *entries])
+            out.note(
+                f"warning: {use.name} keeps the columns that it reads, until you run: {command}"
+            )
 
 
 def _print_replacement_notes(out: CommandOutput, uses: list[DatasetReader]) -> None:

@@ -117,8 +117,9 @@ def infer_forecast_schema(
     from ...tabular.series.forecast_proposal import ForecastChoices, build_proposal
     from ...tabular.series.series_selection import BY, select_series
     from ..datasets.profile_cache import load_profile
-    from .schema import TableSchema
+    from .schema import TableSchema, leave_out_withheld, separate_withheld
 
+    chosen, shared, withheld = separate_withheld(out, source, chosen)
     assert chosen.forecast is not None
     unit = dict(chosen.units).get(chosen.forecast)
     column = chosen.forecast
@@ -151,6 +152,8 @@ def infer_forecast_schema(
         meanings |= build_kind_entries(ask_for_kind(out, each) for each in proposal.questions)
         proposal = build_proposal(profile, choices, meanings)
     fields = proposal.fields
+    needed = [chosen.forecast, chosen.by, *(each.origin for each in fields.columns)]
+    leave_out_withheld(out, [name for name in withheld if name in needed], needed)
     if fields.columns[1].name != column:
         meanings[fields.columns[1].name] = column
     if unit is not None and fields.columns[1].unit != unit:
@@ -158,7 +161,7 @@ def infer_forecast_schema(
         # dataset keeps it.
         meanings[choices.column + UNIT_KEY_SUFFIX] = unit
     return (
-        TableSchema(profile, fields, frozenset(), meanings),
+        TableSchema(profile, fields, frozenset(), meanings | shared),
         proposal.settings,
         proposal.questions,
     )

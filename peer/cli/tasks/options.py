@@ -117,7 +117,7 @@ COLUMN_OPTIONS: Final = (
         "--gaps/--no-gaps",
         "has_gaps",
         default=None,
-        help="Allow missing values, or refuse files that have any (default: allowed up to 32 columns, and at a prompt wherever that is cheap; elsewhere, incomplete rows are left out).",
+        help="Allow missing values, or refuse files that have any (default: allowed up to 32 columns, and wherever that is cheap; elsewhere, incomplete rows are left out).",
     ),
 )
 
@@ -184,7 +184,7 @@ TREE_OPTIONS: Final = (
         "--bins",
         type=BinsParam(),
         metavar="N|auto|tails",
-        help="Histogram bins per numeric column, up to 255. auto chooses them in training, and tails also isolates extreme values (default: 32; at a prompt, tails).",
+        help="Histogram bins per numeric column, up to 255. auto chooses them in training, and tails also isolates extreme values (default: tails).",
     ),
     click.option(
         "--min-leaf", type=POSITIVE, help="Minimum rows per leaf, over all devices (default: 20)."

@@ -72,11 +72,7 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
     """
     target = _choose_target(out, chosen)
     units = dict(chosen.units)
-    withheld = list_withheld(out.home, source)
-    shared = {name: name for name in withheld if (name, name) in chosen.meanings}
-    withheld = [name for name in withheld if name not in shared]
-    meanings = tuple(entry for entry in chosen.meanings if entry[0] not in shared)
-    chosen = replace(chosen, meanings=meanings)
+    chosen, shared, withheld = separate_withheld(out, source, chosen)
     source = restore_header(out.home, source)
     definitions = infer_definitions(
         source,
@@ -98,7 +94,7 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
     needed = [target, *list_targets(chosen)]
     needed += [column.name for column in definitions.columns] if definitions else []
     withheld = [column.name for column in profile.columns if column.name in withheld]
-    _leave_out_withheld(out, withheld, needed)
+    leave_out_withheld(out, withheld, needed)
     chosen = replace(chosen, drop=(*chosen.drop, *leaking, *withheld))
     dropped = _list_dropped_columns(chosen)
     # A column of many values changes neither the model nor the allowance for blanks.
@@ -130,7 +126,20 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
     return TableSchema(profile, fields, frozenset(dropped), mapping, definitions)
 
 
-def _leave_out_withheld(out: CommandOutput, withheld: list[str], needed: list[str | None]) -> None:
+def separate_withheld(
+    out: CommandOutput, source: str, chosen: NewOptions
+) -> tuple[NewOptions, dict[str, str], list[str]]:
+    """Return the options without the entries of --map that share a withheld column, those entries,
+    and the columns that stay withheld.
+    """
+    withheld = list_withheld(out.home, source)
+    shared = {name: name for name in withheld if (name, name) in chosen.meanings}
+    meanings = tuple(entry for entry in chosen.meanings if entry[0] not in shared)
+    remaining = [name for name in withheld if name not in shared]
+    return replace(chosen, meanings=meanings), shared, remaining
+
+
+def leave_out_withheld(out: CommandOutput, withheld: list[str], needed: list[str | None]) -> None:
     """Say which withheld columns a new task lacks. Raises ControlError if it needs one of them."""
     for name in withheld:
         if name in needed:

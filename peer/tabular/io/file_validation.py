@@ -143,8 +143,9 @@ def choose_encoding(
             raise DataError(f"{path.name} is {kind}, not a text table; export it as CSV.", remedy)
     if encoding != UTF_8:
         cells = sample_cells(_iter_chunks(path, end, converted))
-    encoding = encoding or guess_encoding(cells)
-    if encoding is None or (_is_binary(first) and not encoding.startswith("utf-16")):
+    # If no encoding fits, the cells are line noise, whose lines are skipped.
+    encoding = encoding or guess_encoding(cells) or UTF_8
+    if _is_binary(first) and not encoding.startswith("utf-16"):
         raise DataError(f"{path.name} is a binary file, not a text table; export it as CSV.")
     if is_unicode(encoding) or not cells:
         return encoding, ()

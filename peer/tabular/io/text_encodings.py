@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import codecs
 import re
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
+from itertools import accumulate
 from typing import Final
 
 from ...learning.errors import DataError
@@ -33,6 +35,9 @@ synthetic legacy tables, the library misreads 5 with this list, and 11 without i
 SAMPLE_BYTES: Final = 64 * 1024
 """Size of the sample, whose detection takes about 50 ms."""
 
+MAX_DAMAGED_SHARE: Final = 0.05
+"""The invalid cells per line up to which a text with valid UTF-8 cells counts as damaged UTF-8."""
+
 N_SHOWN_CELLS: Final = 3
 MAX_SHOWN_CHARACTERS: Final = 30
 
@@ -43,13 +48,13 @@ UTF_16_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 def sample_cells(blocks: Iterable[bytes]) -> tuple[bytes, ...]:
-    """Return the first distinct cells of a text that are not ASCII.
+    """Return the first distinct cells of a text that are not ASCII, other than stray bytes.
 
     An unterminated last line may end within a character, so it counts only if all others are
     ASCII.
     """
-    cells: dict[bytes, None] = {}
-    size = 0
+    counts: Counter[bytes] = Counter()
+    n_lines = 0
     rest = b""
     for number, block in enumerate(blocks):
         if number == 0 and block.startswith(UTF_16_MARKS):
@@ -58,17 +63,27 @@ def sample_cells(blocks: Iterable[bytes]) -> tuple[bytes, ...]:
         if not end:
             rest = (rest + block)[:SAMPLE_BYTES]
             continue
-        lines = rest + block[:end]
+        counts.update(_list_cells(rest + block[:end]))
+        n_lines += max(block.count(b"\n"), block.count(b"\r"))
         rest = block[end:]
-        for cell in _list_cells(lines):
-            if cell not in cells and size < SAMPLE_BYTES:
-                cells[cell] = None
-                size += len(cell)
-        if size >= SAMPLE_BYTES:
+        if sum(map(len, counts)) >= SAMPLE_BYTES:
             break
-    if cells:
-        return tuple(cells)
-    return tuple(dict.fromkeys(_list_cells(rest)))
+    cells = _omit_stray_bytes(counts or Counter(_list_cells(rest)), n_lines)
+    offsets = accumulate(map(len, cells), initial=0)
+    return tuple(
+        cell for cell, offset in zip(cells, offsets, strict=False) if offset < SAMPLE_BYTES
+    )
+
+
+def _omit_stray_bytes(counts: Counter[bytes], n_lines: int) -> list[bytes]:
+    """Return only the valid UTF-8 cells if there are any, and the others are rare.
+
+    The library rules out UTF-8 at one invalid byte, which would garble every other cell.
+    """
+    valid = [cell for cell in counts if cell.decode(errors="ignore").encode() == cell]
+    n_invalid = counts.total() - sum(counts[cell] for cell in valid)
+    is_damaged = valid and n_invalid <= max(1.0, MAX_DAMAGED_SHARE * n_lines)
+    return valid if is_damaged else list(counts)
 
 
 def _list_cells(text: bytes) -> list[bytes]:

@@ -56,9 +56,7 @@ def test_rules_allow_exactly_the_cards_that_peers_accept(model, monkeypatch):
 def test_reference_page_is_current():
     page = (Path(__file__).parents[3] / "docs/reference/model-settings.md").read_text("utf-8")
     documented = page.partition("<!-- table: options -->\n")[2].partition("<!-- end -->")[0]
-    generated = render_page()
-    tables = generated[generated.index("## Models and options") :]
-    assert documented == tables + "\n"
+    assert documented == render_page() + "\n"
 
 
 def test_overridden_options_are_reported():

@@ -228,6 +228,28 @@ def test_study_that_was_left_keeps_its_review_and_withheld_columns(sites, has_ne
     assert not sites.owner.control.get("/studies/cohort")["is_reviewed"]
 
 
+def test_withholding_from_a_dataset_names_the_work_that_goes_on(sites):
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--yes")
+    words = ("data", "add", "owner-0", "--map", "lab=NA")
+    advice = re.search(r"(data map risk .*)", sites.owner.type(*words))[1]
+    sites.owner.type(*shlex.split(advice), "--yes")
+    assert sites.owner.control.post("/tasks/risk/mapping")["map"] == {"lab": "NA"}
+    assert "data map risk" not in sites.owner.type(*words)
+
+
+def test_forecast_of_a_withheld_column_is_refused_before_its_card_is_sent(sites):
+    path = sites.network.folder / "log.csv"
+    lines = [f"2026-03-{1 + k // 24:02} {k % 24:02}:00,{20 + k % 7}.5\n" for k in range(480)]
+    path.write_text("time,temperature\n" + "".join(lines))
+    sites.owner.type("data", "add", path, "--map", "temperature=NA")
+    words = ["task", "new", "heat", "--forecast", "temperature", "--data", path, "--yes"]
+    assert "which you withhold" in sites.owner.type(*words, code=Exit.REFUSED)
+    assert sites.owner.daemon.tasks() == []
+    sites.owner.type(*words, "--map", "temperature=temperature")
+    assert len(sites.owner.daemon.tasks()) == 1
+
+
 def test_data_map_shares_a_withheld_column_only_if_it_names_it(sites):
     create(sites, "risk")
     sites.owner.type("task", "accept", "risk", "--map", "lab=NA", "--yes")

@@ -107,7 +107,7 @@ class Checker:
         is_short = len(self.network.online) < len(self.network.devices)
         is_training = status.served.is_unfinished and status.served.phase == "working"
         if self.network.task.protocol == "robust" and is_short and is_training:
-            return  # A sleeper's untrained weights still vote, as absent-devices.md warns.
+            return  # A sleeper's untrained weights still vote, as gossip-averaging.md warns.
         lost = set(np.flatnonzero(known & (errors >= 1.0))) - self.deleted
         for device, groups in self.network.groups.items():
             if device in self.withdrawn or self._names_loss(status, device):

@@ -29,7 +29,7 @@ ENDED_BY_START = {*DELETION_CAUSES, "earlier-model", "absent"}
 
 
 class Loss(Enum):
-    """The losses that docs/concepts/absent-devices.md and the release rule prescribe."""
+    """The losses that updates-and-approvals.md and the release rule prescribe."""
 
     DEPARTURE = "A departure or a pause begins a fit, or ends a wait, without the absent devices."
     WAIT_ENDED = "A wait for absent devices has ended, at its deadline or by `task start`."

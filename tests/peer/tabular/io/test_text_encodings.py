@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
 from peer.learning.errors import DataError
@@ -115,10 +117,27 @@ def test_first_accent_may_come_late(make_file):
     assert read_cells(make_file(text.encode("cp1252")))[-2] == ("3", "Köln")
 
 
-def test_invalid_byte_costs_only_its_line(make_file):
+@pytest.mark.parametrize("header", ["time,temp", "time,Temp °C"])
+@pytest.mark.parametrize("seed", range(20))
+def test_line_noise_changes_no_other_line(make_file, header, seed):
+    random = Random(seed)
+    noise = bytes(random.choices(range(35, 256), k=random.randint(2, 20)))
+    lines = [header, *(f"{n},{20 + n % 7}" for n in range(100))]
+    content = "\n".join([*lines, ""]).encode() + b"100,2" + noise + b"\n101,20\n"
+    cells = read_cells(make_file(content))
+    assert (cells[:101], cells[-1]) == (split_lines(lines), ("101", "20"))
+
+
+def test_legacy_text_may_hold_a_cell_that_is_valid_utf_8():
+    text = ("性别\n" + "男\n女\n" * 20).encode("gb18030")
+    assert sample_cells([text]) == tuple(text.split()[:3])
+
+
+@pytest.mark.parametrize("option", ["", "#encoding=utf-8"])
+def test_invalid_byte_costs_only_its_line(make_file, option):
     rows = "".join(f"{n},Köln\n" for n in range(50)).encode()
     source = make_file(b"n,Ort\n" + rows + b"7,K\xf6ln\n" + rows)
-    table = read_table(f"{source}#encoding=utf-8")
+    table = read_table(f"{source}{option}")
     irregular = IrregularLines()
     cities = [city for block in table.blocks(irregular=irregular) for city in block.columns[1]]
     assert cities == ["Köln"] * 100
