@@ -156,7 +156,7 @@ def _narrow_namesakes(
     if for_model:
         lineage = TaskLineage(saved)
         joined = {lineage.find_newest(task) for task, _ in saved.results}
-        joined |= {task for task in cards if saved.tasks[task].decision == "accepted"}
+        joined |= {task for task in cards if saved.tasks[task].decision in ("accepted", "left")}
         cards = {task: card for task, card in cards.items() if task in joined} or cards
     board = NoticeBoard(saved)
     closed = {

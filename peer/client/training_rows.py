@@ -17,9 +17,9 @@ from protocol.cards.tasks import Task
 from ..daemon.model_update_times import ModelUpdateTimes
 from ..home.config import ConfigError
 from ..home.datasets import DatasetRegistry
-from ..learning.encoded_dataset import InputConventions, Rows
+from ..learning.encoded_dataset import InputConventions, OwnValues, Rows
 from ..learning.errors import DataError
-from ..learning.export.formats import read_number_formats
+from ..learning.export.formats import read_missing_words, read_number_formats
 from ..learning.fitted_models import Classifier
 from ..learning.holdout import Hashes, hash_columns
 from ..learning.input_limits import InputLimits, find_input_limits, lift_limits
@@ -78,6 +78,7 @@ def load_conventions(loaded: StoredModel | ExportedModel) -> InputConventions | 
             date_ranges=about.get("date_ranges", {}),
             date_orders=about.get("date_orders", {}),
             numbers=read_number_formats(about),
+            own_values=OwnValues(missing_words=read_missing_words(about)),
         )
     conventions = loaded.conventions
     updated_at = ModelUpdateTimes(loaded.saved).get(loaded.task_id.hex())

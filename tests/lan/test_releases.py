@@ -53,6 +53,7 @@ def test_released_and_current_peers_converge(
         first.chinwag("task", "new", task, *options, "--yes")
         until(lambda task=task: task in tasks(second), second.read_log_tail, every_s=0.3)
         second.chinwag("task", "accept", task, "--yes")
+        new.chinwag("model", "use", task, "shared")  # The release serves that by default.
     for device in (first, second):
         until(
             lambda device=device: has_learned(device),

@@ -109,6 +109,8 @@ def serialize_model(
         card = {**card, "number_formats": dict(conventions.numbers)}
     if conventions is not None and conventions.own_values and model.task.epsilon is None:
         card = {INPUT_LIMITS: find_input_limits(model, conventions.own_values), **card}
+        if conventions.missing_words:
+            card = {**card, "missing_words": dict(conventions.missing_words)}
     if conventions is not None and conventions.date_ranges and model.task.epsilon is None:
         # The first and last day belong to single rows, so a file that may be passed on gets only
         # their months.
@@ -168,6 +170,7 @@ def load(path: Path) -> Model:
         card = json.loads(text[:MAX_CARD_BYTES])
         _require_package(path, card)
         read_number_formats(card)
+        read_missing_words(card)
         return build_model(_build_task(card), card, _select_about(card), arrays)
     except OSError as error:
         raise DataError(
@@ -187,6 +190,13 @@ def load(path: Path) -> Model:
     ):
         remedy = "chinwag model export TASK -o FILE.safetensors"
         raise DataError(f"{path} is not a model that Chinwag has written.", remedy) from None
+
+
+def read_missing_words(card: Card) -> dict[str, str]:
+    """Return the mapping entries for the words that a model file's training rows had in place of
+    numbers. Raises msgspec.ValidationError if they are malformed.
+    """
+    return msgspec.convert(card.get("missing_words", {}), dict[str, str])
 
 
 def read_number_formats(card: Card) -> dict[str, NumberConvention]:

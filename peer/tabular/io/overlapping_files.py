@@ -6,7 +6,8 @@ Files are compared by their text and never by name, as in `repeated_files.py`.
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice, takewhile
 from typing import Final
@@ -55,6 +56,8 @@ def find_overlaps(tables: Sequence[Table], repetitions: Sequence[Repetition]) ->
 
 
 def _compare_beginnings(copy: Table, original: Table) -> Overlap:
+    if _has_other_events(copy, _iter_rows(original)):
+        return Overlap(copy, original, frozenset())
     pairs = zip(_iter_rows(copy), _iter_rows(original), strict=False)
     n_shared = sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
     first_line = _get_first_line(copy)
@@ -80,10 +83,33 @@ def _compare_with_end(copy: Table, original: Table, n_rows: int) -> Overlap:
     is_distinctive = len(set(shared.values())) >= (
         min(len(ending), MIN_ROWS) if has_times else MIN_ROWS
     )
-    if not (is_close and is_distinctive):
+    if not (is_close and is_distinctive) or _has_other_events(copy, ending):
         return Overlap(copy, original, frozenset())
     first_line = _get_first_line(copy)
     return Overlap(copy, original, frozenset(first_line + index for index in shared))
+
+
+def _has_other_events(copy: Table, others: Iterable[str]) -> bool:
+    """Return True if a file's first rows are mostly idle, and differ from `others` in the rest.
+
+    The files of two rain gauges agree in nearly every row, but not in the hours with rain.
+    """
+    assert copy.dialect is not None
+    separator = copy.dialect.separator
+    kinds = copy.dialect.pattern.kinds if copy.dialect.pattern else ()
+
+    def omit_times(row: str) -> tuple[str, ...]:
+        cells = zip(row.split(separator), kinds, strict=False)
+        return tuple(cell for cell, kind in cells if kind != CellKind.TIME)
+
+    pairs = list(zip(_iter_rows(copy), others, strict=False))
+    [(idle, n_idle)] = Counter(omit_times(row) for row, _ in pairs).most_common(1)
+    if 2 * n_idle <= len(pairs):
+        return False
+    events = {row for row, _ in pairs if omit_times(row) != idle}
+    other_events = {row for _, row in pairs if omit_times(row) != idle}
+    n_events = max(len(events), len(other_events))
+    return len(events & other_events) < MIN_EQUAL_SHARE * n_events - 1
 
 
 def _has_times(table: Table) -> bool:

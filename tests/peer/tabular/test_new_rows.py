@@ -3,7 +3,12 @@
 import numpy as np
 import pytest
 
-from peer.learning.export.formats import load, read_number_formats, serialize_model
+from peer.learning.export.formats import (
+    load,
+    read_missing_words,
+    read_number_formats,
+    serialize_model,
+)
 from peer.tabular.encoding.encoders import add_conventions
 from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns
@@ -75,3 +80,11 @@ def test_exported_formats_hold_no_measurement(make_file, tmp_path):
     path = tmp_path / "model.npz"
     path.write_bytes(serialize_model(model, "npz", model.describe(), rows.conventions))
     assert read_number_formats(load(path).about)["x"] == ("", False, (-999.0,), 0.0, 7999.0)
+
+
+def test_exported_model_knows_the_words_for_missing_numbers(make_file, tmp_path):
+    rows = read_rows(NUMBERS, make_file(format_table([*WEIGHTS, *WEIGHTS, *["ERR"] * 5])), {})
+    model = fit_local_model(NUMBERS, rows)
+    path = tmp_path / "model.npz"
+    path.write_bytes(serialize_model(model, "npz", model.describe(), rows.conventions))
+    assert read_missing_words(load(path).about) == {"x:ERR": "NA"}

@@ -12,6 +12,7 @@ import pytest
 
 from peer.cli.membership.inviter_consent import allow_inviter
 from peer.client.standing_grants import GrantLimits
+from peer.client.task_lookup import load_saved_task
 from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.custom_models.training_coordinator import CustomModels
@@ -571,6 +572,25 @@ def test_too_few_recipients_for_a_custom_round_are_warned_of_at_each_acceptance(
     assert "never contribute" in sites.owner.type("task", "accept", "own", "--yes")
     sites.owner.type("grant", "own", "--only=author", "--only=third")
     assert get_grant(sites)["warnings"] == []
+
+
+def test_name_of_an_erased_task_does_not_lead_to_its_closed_namesake(sites):
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--yes")
+    sites.network.run(SETTLE_S)
+    sites.author.type("task", "close", "risk", "--yes")
+    sites.network.run(SETTLE_S)
+    closed = get_grant(sites)["id"]
+    create(sites, "risk")
+
+    def find_model():
+        with mock.patch("peer.home.store.read_saved", return_value=sites.owner.disk.saved()):
+            return load_saved_task(sites.owner.daemon.home.path, "risk", for_model=True)[0].hex()
+
+    assert find_model() == closed
+    sites.owner.type("task", "accept", "risk", "--yes")
+    sites.owner.type("leave", "risk", "--erase", "--yes")
+    assert find_model() != closed
 
 
 def test_grants_tell_a_closed_task_from_its_namesake(sites):

@@ -1,6 +1,7 @@
 """A folder or pattern accounts for every file, as read, skipped or repeated."""
 
 import shlex
+from datetime import datetime, timedelta
 from random import Random
 
 import pytest
@@ -132,6 +133,22 @@ def test_rows_that_are_equal_by_chance_are_all_read(tmp_path):
         lines = [f"{random.choice('FM')},{random.randint(1, 3)}\n" for _ in range(30)]
         (tmp_path / f"ward{number}.csv").write_text("sex,stage\n" + "".join(lines))
     assert read(tmp_path)[0] == 1200
+
+
+@pytest.mark.parametrize(
+    ("seed", "start", "first_rain", "n_read"),
+    [(0, 48, 0, 1000), (1, 48, 0, 1952), (1, 0, 600, 2000)],
+)
+def test_idle_rows_overlap_only_if_the_events_agree(tmp_path, seed, start, first_rain, n_read):
+    def list_readings(random):
+        rain = [random.randint(1, 9) * (random.random() < 0.04) for _ in range(1000)]
+        rain[:first_rain] = [0] * first_rain
+        times = [datetime(2026, 3, 1) + timedelta(hours=hour) for hour in range(1000)]
+        return [f"{time},{amount}\n" for time, amount in zip(times, rain, strict=True)]
+
+    for name, lines in enumerate([list_readings(Random(0)), list_readings(Random(seed))[start:]]):
+        (tmp_path / f"gauge{name}.csv").write_text("time,rain\n" + "".join(lines))
+    assert read(tmp_path)[0] == n_read
 
 
 def test_overlap_is_refused_under_differential_privacy(tmp_path):
