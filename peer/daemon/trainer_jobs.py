@@ -301,7 +301,8 @@ class TrainerJobs:
     def _is_shared_plain(self, task_id: TaskId, table: TaskTable) -> bool:
         """Return True if the shared model follows from its arrays, under the owner's settings."""
         task = self._node.built_in_tasks.get(task_id)
-        return task is not None and Serving(**table.serving | {"use": "shared"}).is_plain(task)
+        serving = msgspec.structs.replace(Serving(**table.serving), use="shared")
+        return task is not None and serving.is_plain(task)
 
     def _count_kept_model(self, task: TaskId, query: ModelQuery[Any]) -> ModelQuery[Any]:
         """Give the export of a kept model its own numbers of devices and rows, and its version."""

@@ -112,7 +112,9 @@ class _EarlierModel:
         if Y.shape[1] > 1:
             classes = Y.argmax(axis=1)
             # A class that the earlier rows lack is new, and contradicts nothing.
-            return np.asarray((predicted.argmax(axis=1) != classes) & (self.offset[classes] > 0.0))
+            is_known = self.offset[classes] > 0.0
+            is_wrong = predicted.argmax(axis=1) != classes
+            return np.asarray(is_wrong & is_known)
         deviations = np.maximum(np.abs(Y - self.offset), np.sqrt(self.variance))
         tolerances = np.maximum(MIN_RELATIVE_ERROR * deviations, MIN_ERROR_RATIO * self.loss**0.5)
         return np.asarray(np.abs(Y - predicted) > tolerances).ravel()

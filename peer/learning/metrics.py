@@ -121,6 +121,9 @@ def _score_classifier(
         _score_ranking(truth == k, probabilities[:, k], weights)
         for k in ([positive] if is_binary else present)
     ]
+    of_truth: Floats = probabilities[np.arange(len(truth)), truth]
+    bounded: Floats = np.maximum(of_truth, np.finfo(np.float64).eps)
+    losses: Floats = -np.log(bounded)
     metrics = {
         "auc": _average_defined([auc for auc, _ in rankings]),
         "average_precision": _average_defined([precision for _, precision in rankings]),
@@ -128,10 +131,7 @@ def _score_classifier(
         "balanced_accuracy": _average_defined(
             [weights @ (is_correct & (truth == k)) / (weights @ (truth == k)) for k in present]
         ),
-        "log_loss": weights
-        @ -np.log(
-            np.maximum(probabilities[np.arange(len(truth)), truth], np.finfo(np.float64).eps)
-        ),
+        "log_loss": weights @ losses,
     }
     if is_binary:
         found = weights @ (is_correct & (truth == positive))

@@ -168,7 +168,8 @@ def _estimate_modes(bins: Floats, bin_sums: Floats) -> Floats:
     """
     column = np.arange(len(bins))
     bin_index = (bins >= bins.max(axis=1, keepdims=True) * (1.0 - COUNT_TOLERANCE)).argmax(axis=1)
-    count = bins[column, bin_index]
-    return np.asarray(
-        np.divide(bin_sums[column, bin_index], count, out=np.zeros(len(bins)), where=count > 0.0)
-    )
+    count: Floats = bins[column, bin_index]
+    sums: Floats = bin_sums[column, bin_index]
+    modes = np.zeros(len(bins))
+    np.divide(sums, count, out=modes, where=count > 0.0)
+    return modes
