@@ -9,7 +9,6 @@ from typing import Any
 
 import numpy as np
 import onnx
-import onnxruntime
 import pandas as pd
 import pytest
 from skops.io import loads
@@ -25,6 +24,7 @@ from peer.tabular.profiling.column_types import make_date_columns, make_one_hot_
 from protocol.cards.tasks import Column, Task
 from protocol.model_registry import MODELS
 from tests.feature_arrays import read_features
+from tests.onnx_sessions import InferenceSession
 
 CLASSES = ("low", "middle", "high", "never seen")
 HAVE_NO_ESTIMATOR = {
@@ -97,21 +97,17 @@ def test_form_names_are_stable(model: Model) -> None:
 
 
 def test_onnx_predictions_match_model(model: Model, X: Any) -> None:
-    session = onnxruntime.InferenceSession(
-        serialize_model(model, "onnx", model.describe()), providers=["CPUExecutionProvider"]
-    )
-    found = dict(
-        zip([o.name for o in session.get_outputs()], session.run(None, {"rows": X}), strict=True)
-    )
+    content = serialize_model(model, "onnx", model.describe())
+    proto = onnx.load_from_string(content)
+    metadata = {entry.key: entry.value for entry in proto.metadata_props}
+    names = [output.name for output in proto.graph.output]
+    found = dict(zip(names, InferenceSession(content).run(None, {"rows": X}), strict=True))
     if isinstance(model, Classifier):
         assert found["label"].tolist() == [CLASSES[k] for k in model.predict(X)]
         assert found["probabilities"] == pytest.approx(model.predict_proba(X), rel=1e-9, abs=1e-12)
     else:
         assert found["output"] == pytest.approx(model.predict(X), rel=1e-9, abs=1e-9)
-    assert (
-        json.loads(session.get_modelmeta().custom_metadata_map["chinwag"])["task"]
-        == model.task.name
-    )
+    assert json.loads(metadata["chinwag"])["task"] == model.task.name
 
 
 def test_onnx_graph_avoids_float64_cosine(model: Model) -> None:

@@ -4,7 +4,6 @@ from dataclasses import replace
 from functools import partial
 
 import numpy as np
-import onnxruntime
 import pytest
 
 from chinwag import GossipRegressor
@@ -25,6 +24,7 @@ from protocol.cards.tasks import Column, Settings, Target, Thresholds
 from protocol.wire import OutOfBounds
 from scenarios.datasets import concatenate_rows
 from scenarios.settings import Protocol
+from tests.onnx_sessions import InferenceSession
 
 TASK = draft_task(
     (Column("speed", True), Column("flap", False), Column("constant", False)),
@@ -98,7 +98,7 @@ def test_every_export_clips_and_imputes_alike(model, tmp_path):
         path = tmp_path / f"model.{form}"
         path.write_bytes(serialize_model(model, form, model.describe()))
         np.testing.assert_array_equal(load(path).predict(X), expected)
-    [outputs] = onnxruntime.InferenceSession(path.read_bytes()).run(None, {"rows": X})
+    [outputs] = InferenceSession(path.read_bytes()).run(None, {"rows": X})
     np.testing.assert_allclose(outputs, expected)
     np.testing.assert_allclose(as_sklearn(model).predict(X), expected)
 

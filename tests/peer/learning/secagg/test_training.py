@@ -157,8 +157,9 @@ def test_oversized_value_is_refused_by_name():
 
 @pytest.mark.slow
 def test_prediction_and_exports_clip_like_training(tmp_path):
-    import onnxruntime
     import skops.io
+
+    from tests.onnx_sessions import InferenceSession
 
     task = build_task("ridge", **SECURE)
     task = replace(
@@ -171,7 +172,7 @@ def test_prediction_and_exports_clip_like_training(tmp_path):
     }
     (tmp_path / "m.npz").write_bytes(files["npz"])
     assert load(tmp_path / "m.npz").predict(X) == expected
-    assert onnxruntime.InferenceSession(files["onnx"]).run(None, {"rows": X})[0] == expected
+    assert InferenceSession(files["onnx"]).run(None, {"rows": X})[0] == expected
     assert skops.io.loads(files["skops"], trusted=["numpy.dtype"]).predict(X) == expected
 
 

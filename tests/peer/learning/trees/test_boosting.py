@@ -99,8 +99,9 @@ def test_model_does_not_depend_on_the_partition(trained):
 @pytest.mark.slow
 def test_exports_reproduce_the_margins(trained):
     import lightgbm
-    import onnxruntime
     import pandas as pd
+
+    from tests.onnx_sessions import InferenceSession
 
     model, classes = trained
     X = build_rows(classes, 300, 2).X
@@ -122,9 +123,7 @@ def test_exports_reproduce_the_margins(trained):
         .sum(axis=2)[:, :3]
         == expected
     )
-    output = onnxruntime.InferenceSession(serialize_model(model, "onnx", {})).run(
-        None, {"rows": X}
-    )[-1]
+    output = InferenceSession(serialize_model(model, "onnx", {})).run(None, {"rows": X})[-1]
     assert output == pytest.approx(
         model.predict_proba(X) if classes else model.predict(X), abs=1e-9
     )

@@ -4,7 +4,6 @@ from dataclasses import replace
 from functools import partial
 
 import numpy as np
-import onnxruntime
 import pandas as pd
 import pytest
 from sklearn.ensemble import ExtraTreesRegressor, RandomForestClassifier
@@ -25,6 +24,7 @@ from peer.worker.dataset_split import load_split
 from peer.worker.jobs import fit_local_model
 from peer.worker.model_evidence import tune_as_network
 from scenarios.datasets import concatenate_rows
+from tests.onnx_sessions import InferenceSession
 
 
 def draw(rule, n_rows, seed, low=-3.0):
@@ -189,7 +189,7 @@ def test_exports_predict_the_same(make_task, tmp_path, name, rule):
         path.write_bytes(serialize_model(model, form, model.describe()))
         np.testing.assert_array_equal(load(path).predict(X), model.predict(X))
     expected = model.predict_proba(X) if task.is_classification else model.predict(X)
-    outputs = onnxruntime.InferenceSession(path.read_bytes()).run(None, {"rows": X})
+    outputs = InferenceSession(path.read_bytes()).run(None, {"rows": X})
     np.testing.assert_allclose(outputs[-1], expected, atol=1e-6)
     with pytest.raises(DataError, match="cannot hold"):
         serialize_model(model, "skops", model.describe())

@@ -68,15 +68,15 @@ def test_personalized_model_fits_a_different_site_and_survives_export(model, tmp
 
 @pytest.mark.slow
 def test_correction_and_threshold_reach_onnx_and_are_refused_by_skops():
-    import onnxruntime
+    from tests.onnx_sessions import InferenceSession
 
     own = draw_site("qda", -2, 150, 1)
     model = build_variants("qda", draw_site("qda", 1, 200, 0), own).get(
         "personalized", threshold=0.1
     )
-    labels, probabilities = onnxruntime.InferenceSession(
-        serialize_model(model, "onnx", model.describe())
-    ).run(None, {"rows": own.X})
+    labels, probabilities = InferenceSession(serialize_model(model, "onnx", model.describe())).run(
+        None, {"rows": own.X}
+    )
     assert np.allclose(probabilities, model.predict_proba(own.X))
     assert np.array_equal(labels == "yes", model.predict(own.X))
     with pytest.raises(DataError, match="local adjustments"):
