@@ -74,5 +74,5 @@ def test_open_metrics_are_too_small_to_carry_weights():
 def test_another_version_of_flower_is_refused(monkeypatch):
     adaptations.check_flower_version()
     monkeypatch.setattr("flwr.__version__", "1.470.0")
-    with pytest.raises(ControlError, match=r"1\.420\.0 is installed"):
+    with pytest.raises(ControlError, match=r"1\.470\.0 is installed"):
         adaptations.check_flower_version()
