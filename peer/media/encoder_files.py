@@ -62,6 +62,9 @@ HUB_NAME: Final = re.compile(r"(\w[\w.-]*/)?\w[\w.-]*", re.ASCII)
 
 HUB_TIMEOUT_S: Final = 15.0
 
+MAX_HUB_TIMEOUT_S: Final = 86_400
+"""The bound on `HF_HUB_ETAG_TIMEOUT`. Some mirrors advise years, which the client cannot wait."""
+
 COPY_ADVICE: Final = (
     "copy the encoder's folder from another device with `cp -rL`, and add --encoder FOLDER; "
     "`chinwag data list` there gives its location"
@@ -223,8 +226,9 @@ def plan_download(name: str, medium: Medium) -> int:
 
 def download_encoder(name: str, medium: Medium) -> Path:
     """Download an encoder into the Hugging Face cache, and return its folder. Raises DataError."""
-    from huggingface_hub import snapshot_download
+    from huggingface_hub import constants, snapshot_download
 
+    constants.HF_HUB_ETAG_TIMEOUT = min(constants.HF_HUB_ETAG_TIMEOUT, MAX_HUB_TIMEOUT_S)
     files = list(list_required_files(medium))
     try:
         return Path(snapshot_download(name, revision=REVISIONS.get(name), allow_patterns=files))
