@@ -22,7 +22,7 @@ const DECLARATION_ADVICE =
 	"Every member sees what you enter below, so take it from the codebook and not from your rows. " +
 	"List the values of any number that you will group by. An empty range is estimated, which costs up to 2 % of the budget.";
 
-/** The most sites in an ordinary study and in a large one. Devices on release 0.3.0 cannot join a large one. */
+/** The most sites in an ordinary study and in a large one. */
 const MAX_DEVICES = 32;
 const MAX_SITES = 128;
 
