@@ -232,10 +232,10 @@ clean:
 	@$(call tools,.venv-examples) --editable '.[examples]'
 	@touch $@
 
-# Only the full suite tests this third backend of Keras, because it is large.
+# Only the full suite tests this third backend of Keras, because it is large. It cannot be imported with NumPy 2.6.
 .venv-examples/tensorflow: .venv-examples/tools
 	@echo "Installing TensorFlow into .venv-examples" >&2
-	@$(call tools,.venv-examples) --editable '.[examples]' 'tensorflow>=2.22'
+	@$(call tools,.venv-examples) --editable '.[examples]' 'tensorflow>=2.22' 'numpy<2.6'
 	@touch $@
 
 .venv/fuzz: constraints.txt setup.cfg pyproject.toml | .venv/bin/python

@@ -16,6 +16,7 @@ SUMMING, SUMMED = (
 )
 FORMATION, REQUESTS = "protocol/secagg/cohort_formation.py", "protocol/secagg/input_requests.py"
 LEARNED = "peer/learning/stats/sufficient_statistics.py"
+CARRIED = "peer/learning/secagg/carried_statistics.py"
 TRAINING = "peer/learning/secagg/training.py"
 
 MASKED = (
@@ -80,15 +81,15 @@ MASKED = (
     ),
     Mutant(
         "skips-aggregate-validation",
-        TRAINING,
-        '        validate(self.task, "statistics", statistics)\n',
-        "",
+        CARRIED,
+        '        validate(task, "statistics", statistics)\n',
+        "        pass\n",
         ("5.9.11",),
     ),
     Mutant(
         "aggregate-omits-starter",
-        TRAINING,
-        "np.array(1.0 / self.devices)",
+        CARRIED,
+        "np.array(1.0 / plan.devices)",
         "np.array(0.0)",
         ("5.9.11",),
     ),
@@ -97,7 +98,7 @@ MASKED = (
         SUMMED,
         " if is_alone and not self.is_shared else None",
         " if is_alone else None",
-        ("5.9.5",),
+        ("5.9.11",),
     ),
 )
 
@@ -188,8 +189,8 @@ SHARED = (
     Mutant(
         "contribution-is-not-persisted",
         SUMMING,
-        "Persist((part.begin_contribution(cohort),))",
-        "Persist((part.begin_contribution(cohort),)[:0])",
+        "merge_persists([*actions, contribution, attendance, notice])",
+        "[action for action in (*actions, notice) if not isinstance(action, Persist)]",
         ("5.9.9",),
     ),
     Mutant(

@@ -80,8 +80,11 @@ def cohorts_are_sequential(t: Trial) -> None:
 
 @case("5.9.3", "ENTRY is resent to a member that reconnects", profile=OWNER)
 def entry_resent(t: Trial) -> None:
-    cohort = make_fresh_cohort(t, accept_secagg_task(t))
-    before, again = cohort.open().expect_entry(), cohort.members[1]
+    # A target with a permit could resend ENTRY merely because the permit has changed.
+    cohort = make_idle_cohort(t)
+    cohort.send_entries(cohort.members[:1])
+    again = cohort.members[1]
+    before = again.wire.expect(Entry, number=cohort.roster.number)
     again.wire.link.close()
     again.wire = connect_secagg(t, again.me)
     if again.wire.expect(Entry, number=cohort.roster.number).key != before.key:

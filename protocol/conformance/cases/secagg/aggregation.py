@@ -20,6 +20,7 @@ from ..exchange_fixtures import POLL_S, check_arrays_close
 from ..exchange_fixtures import ROWS as OURS
 from ..task_fixtures import OWNER, run_owner_action
 from .cohort_fixtures import (
+    DECISION_S,
     MEMBERS,
     RESULT,
     SCALING,
@@ -132,9 +133,14 @@ def deferred_collect(t: Trial) -> None:
 
 @case("5.9.10", "an early COLLECT is refused when its cohort is superseded", profile=OWNER)
 def superseded_collect(t: Trial) -> None:
-    cohort, xid = collect_early(t)
-    cohort.next().start().abort()
-    cohort.expect_refusal(cohort.members[0], xid)
+    cohort = make_fresh_cohort(t, accept_secagg_task(t)).open()
+    # This member sends no ENTRY, so the target cannot refuse it for another permit.
+    silent = cohort.members[1]
+    xid = cohort.send_collect(silent)
+    silent.wire.expect_alive()
+    later = cohort.next().open()
+    cohort.expect_refusal(silent, xid)
+    later.start().abort()
 
 
 @case("5.9.10", "COLLECT for a step after the last is refused", profile=OWNER)
@@ -240,6 +246,11 @@ def aggregate_served(t: Trial) -> None:
     cohort.send_inputs()
     found = wait_for_aggregate(t, cohort.fixture, cohort.roster)
     check_arrays_close(found, cohort.compute_result(), "the result")
+    for participant in cohort.members:
+        participant.wire.link.close()
+    t.handshake().pause(DECISION_S)
+    found = wait_for_aggregate(t, cohort.fixture, cohort.roster)
+    check_arrays_close(found, cohort.compute_result(), "the result without the members")
 
 
 @case(
