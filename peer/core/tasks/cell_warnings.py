@@ -73,7 +73,9 @@ def list_file_messages(participation: Participation) -> list[TaskMessage]:
             continue
         if note.cause in (DAMAGED_LINES, INCOMPLETE_ROWS):
             text = UserMessage(note.removesuffix("."), note.plain.removesuffix("."))
-            messages.append(make_doubt("notice", text, "lines", note))
+            # Stored dismissals hold a checksum of the note as release 0.15.0 worded it.
+            cause = note.replace("NUL or invalid bytes", "NUL bytes")
+            messages.append(make_doubt("notice", text, "lines", cause))
         elif note.cause == CONTRADICTING_ROWS:
             messages.append(make_doubt("warning", note, "rows", note.column or "", note.row))
         elif note.cause in (LEGACY_READING, DOUBTFUL_READING):
