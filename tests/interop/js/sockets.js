@@ -145,6 +145,7 @@ export async function dialUnauthenticated(address, expected) {
     const raw = certificate.publicKey.export({ format: "der", type: "spki" }).subarray(-32);
     if (peerId(raw).equals(expected)) return (receive, onDisconnect) => createLink(socket, receive, onDisconnect);
   }
-  closeGracefully(socket);
+  // The caller may end the process, and the last message of the handshake may not have been written yet.
+  await new Promise((resolve) => closeGracefully(socket.resume().once("close", resolve)));
   throw new Error("the server's key does not match the inviter");
 }
