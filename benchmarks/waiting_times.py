@@ -108,13 +108,13 @@ def measure_latency(folder: Path) -> list[Row]:
     with create_owners(ROOT) as [owner, *_]:
         owner.run("setup", "--data", small, "--yes")
         owner.run("task", "new", "late", "--target", "late", "--yes")
-        until(lambda: owner.read_task().get("now"), owner.read_task, PATIENCE_S, 1.0)
+        until(lambda: owner.read_task().get("alone"), owner.read_task, 300, 1.0)
         time_predictions(owner, "warming up")
         idle = time_predictions(owner, "idle")
         words = ["task", "new", "net", "--data", large, "--target", "late", "--yes"]
         command = [sys.executable, "-m", "chinwag", "--home", owner.home, "--quiet", *words]
         with owner.host.popen([*map(str, command), "--model", "mlp-classifier"], cwd=ROOT):
-            until(lambda: " net " in owner.run("task", "list"), owner.read_task, PATIENCE_S, 0.2)
+            until(lambda: '"net"' in owner.run("task", "list", "--json"), owner.read_task, 300, 0.2)
             return [idle, time_predictions(owner, "beside training")]
 
 

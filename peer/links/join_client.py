@@ -53,7 +53,7 @@ RETRY_PAUSE_S: Final = 0.5
 MAX_HANG_UPS: Final = 2
 """The hang-ups that count as interruptions. An inviter without an open invite hangs up too."""
 
-PASSING_CLOSE_CODES: Final = (CloseCode.TIMEOUT, CloseCode.LIMIT, CloseCode.SHUTDOWN)
+PASSING_CLOSE_CODES: Final = (CloseCode.TIMEOUT, CloseCode.SHUTDOWN)
 
 READ_BYTES: Final = 16 * 1024
 """Bytes per socket read. JOINED has about 2 KiB."""
@@ -332,7 +332,8 @@ class _JoinAttempt:
             return joiner.identity
         self._n_hang_ups += joiner.has_lost_connection
         may_pass = joiner.has_lost_connection and self._n_hang_ups <= MAX_HANG_UPS
-        if joiner.is_inviter and not may_pass and joiner.code not in PASSING_CLOSE_CODES:
+        may_pass |= joiner.is_inviter_busy or joiner.code in PASSING_CLOSE_CODES
+        if joiner.is_inviter and not may_pass:
             raise _build_refusal_error(joiner)
         self.failures[endpoint] = str(joiner.error)
         return None

@@ -201,6 +201,7 @@ class Joiner:
         """
         self.is_inviter = False
         """True if the remote device is the inviter named in the link."""
+        self.is_inviter_busy = False
         self.has_lost_connection = False
         """True if the connection ended without an answer."""
         self._invite = invite
@@ -228,7 +229,8 @@ class Joiner:
                 case MessageReceived(Joined() as joined):
                     self._handle_joined(joined, now)
                     return answer + self._connection.close(CloseCode.NORMAL)
-                case Closed(code, _, reason):
+                case Closed(code, by_us, reason):
+                    self.is_inviter_busy = code == CloseCode.LIMIT and not by_us
                     self._fail(_describe_close(code, reason), code)
                     return answer
                 case _:
