@@ -202,6 +202,7 @@ class Joiner:
         self.is_inviter = False
         """True if the remote device is the inviter named in the link."""
         self.is_inviter_busy = False
+        """True if the inviter has closed the connection at one of its limits."""
         self.has_lost_connection = False
         """True if the connection ended without an answer."""
         self._invite = invite
