@@ -19,11 +19,11 @@ import numpy as np
 from chinwag import Scenario
 from scenarios.algorithms.simulation import AlgorithmSimulation
 from scenarios.bundled.algorithms import softmax_model
-from scenarios.custom_experiments import build_training
-from scenarios.result_comparison import estimate
+from scenarios.experiments.custom_experiments import build_training
+from scenarios.experiments.user_code import load_functions
+from scenarios.reporting.result_comparison import estimate
 from scenarios.scenario import BUILTIN_DIRECTORY, build_world, expand_cells, partition_dataset
 from scenarios.sim.inputs_and_results import Outcome
-from scenarios.user_code import load_functions
 
 Table = Mapping[str, object]
 

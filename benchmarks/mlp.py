@@ -20,9 +20,9 @@ from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit
 from peer.learning.training.local_baseline import fit_local_baseline
 from scenarios.datasets import Dataset, load_dataset
-from scenarios.partition import partition_rows
 from scenarios.scenario import derive_rng
 from scenarios.sim.inputs_and_results import Outcome, PeerPlan, World
+from scenarios.sources.partition import partition_rows
 from scenarios.testbed.runner import run_live
 
 from .table import Row

@@ -20,7 +20,7 @@ import tempfile
 import numpy as np
 
 from chinwag import Scenario
-from scenarios.result_comparison import estimate
+from scenarios.reporting.result_comparison import estimate
 from scenarios.runner import run_cell
 from scenarios.scenario import expand_cells, load
 

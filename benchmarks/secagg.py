@@ -32,7 +32,7 @@ from peer.local_api.api_client import READ_TIMEOUT_S
 from protocol.cards.tasks import Task
 from protocol.model_registry import KINDS
 from scenarios.lan import Lan
-from scenarios.partition import partition_rows
+from scenarios.sources.partition import partition_rows
 from scenarios.testbed.api_proxy import DeviceControl
 from scenarios.testbed.devices import Device, provision_network
 

@@ -28,9 +28,9 @@ from peer.learning.multi_model_tasks.submodel_selection import compute_mean_scor
 from protocol.cards.multi_model_tasks import AUTO_CLUSTERS, draft_submodels
 from protocol.cards.tasks import Task
 from scenarios.datasets import Dataset
-from scenarios.heterogeneous_data import GROUPS, score_alone, score_oracle
 from scenarios.lan import Lan
 from scenarios.scenario import expand_cells, load, partition_dataset
+from scenarios.sources.heterogeneous_data import GROUPS, score_alone, score_oracle
 
 from .in_process_training import train_in_process
 from .secagg import Network

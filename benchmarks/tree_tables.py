@@ -15,7 +15,7 @@ from peer.learning.fitted_models import Classifier, Model
 from peer.tabular.profiling.column_types import make_one_hot_columns
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
-from scenarios.partition import partition_rows
+from scenarios.sources.partition import partition_rows
 
 TABLES: Final = {
     "credit_data": ("modeldata", "Status", ""),

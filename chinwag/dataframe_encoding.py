@@ -24,10 +24,10 @@ from peer.tabular.dates.date_formats import DateFormat, DateFormatDetector
 from peer.tabular.dates.new_dates import NewDateDetector
 from peer.tabular.dates.time_zones import add_time_zones
 from peer.tabular.encoding.encoders import add_conventions, build_encoders, collect_conventions
-from peer.tabular.io.fast_numbers import NumberCells
-from peer.tabular.io.label_text import shorten_label
+from peer.tabular.io.cells.fast_numbers import NumberCells
+from peer.tabular.io.cells.label_text import shorten_label
+from peer.tabular.io.cells.number_formats import ColumnFormat
 from peer.tabular.io.memory_source import MemorySource
-from peer.tabular.io.number_formats import ColumnFormat
 from peer.tabular.io.table import Table
 from peer.tabular.profiling.column_profile import category_sort_key
 from peer.tabular.profiling.column_types import (

@@ -54,10 +54,10 @@ from protocol.cards.tree_settings import ALTERNATIVES
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 from scenarios.datasets import concatenate_rows
-from scenarios.partition import MIN_ROWS_PER_PEER, partition_rows
 from scenarios.sim.inputs_and_results import PeerPlan, World
 from scenarios.sim.scoring import Scorer
 from scenarios.sim.simulator import Simulation, make_member_identity
+from scenarios.sources.partition import MIN_ROWS_PER_PEER, partition_rows
 
 from .caller_warnings import warn_caller
 from .estimators.backend_interface import HistoryPoint
@@ -125,7 +125,7 @@ class Network:
         updates: UpdatePolicy | None = None,
     ) -> LocalNetwork:
         """Simulate peers in this process and partition the rows passed to `fit` across them (see
-        `scenarios/partition.py`).
+        `scenarios/sources/partition.py`).
 
         `alpha` is the concentration of the dirichlet and quantity partitions; 0.1 gives severe
         skew. The same seed gives the same run.

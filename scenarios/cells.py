@@ -12,7 +12,7 @@ from protocol.model_registry import KINDS
 
 from .edge_lists import Graph
 from .release_defaults import STRICT_TESTS_RELEASE, UNSTATED_RELEASE, Release
-from .results import DEFAULT_WITHIN
+from .reporting.results import DEFAULT_WITHIN
 from .settings import (
     Algorithm,
     Attack,

@@ -17,7 +17,7 @@ from typing import Final
 import numpy as np
 
 from peer.learning.errors import DataError
-from peer.tabular.io.number_formats import parse_floats
+from peer.tabular.io.cells.number_formats import parse_floats
 from peer.tabular.io.table import read_table
 
 from .settings import Churn

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from peer.client.output_files import OutputWriter
 
     from .cells import ScenarioFile
-    from .results import CellResult, Results
+    from .reporting.results import CellResult, Results
     from .runner import RunBackend
 
 FOLDER = click.Path(file_okay=False, path_type=Path)
@@ -112,11 +112,12 @@ def run(
     so read them first if they are not yours.
     """
     _limit_blas_threads()
-    from . import report, runner
-    from .baseline_cache import open_cache
+    from . import runner
+    from .baselines.baseline_cache import open_cache
     from .ineffective_settings import list_run_warnings, list_warnings
-    from .progress import Progress
-    from .result_comparison import describe_misses
+    from .reporting import report
+    from .reporting.progress import Progress
+    from .reporting.result_comparison import describe_misses
     from .scenario import expand_cells, load
 
     out = get_output()
@@ -195,7 +196,7 @@ def compare(folders: Sequence[Path], against: str | None, target: Path | None) -
     from peer.home.toml import suggest_spelling
     from peer.text.errors import ControlError, Exit
 
-    from . import results
+    from .reporting import results
 
     runs = {str(folder): results.load(folder) for folder in folders}
     cells = list(dict.fromkeys(result.cell for result in runs[str(folders[0])].cells))
@@ -219,7 +220,7 @@ def compare(folders: Sequence[Path], against: str | None, target: Path | None) -
 )
 def report(folder: Path, target: Path | None) -> None:
     """Regenerate the self-contained HTML report of a run, and without --out its figures."""
-    from . import report, results
+    from .reporting import report, results
 
     path = target or folder / "report.html"
     run_results = results.load(folder)
@@ -284,7 +285,7 @@ def replay(what: str, seed: int | None, cell: str | None, last: int) -> int | No
     """
     _limit_blas_threads()
     from .experiment_rerun import format_event, load_source, replay_cell
-    from .result_comparison import describe_misses
+    from .reporting.result_comparison import describe_misses
 
     out = get_output()
     _announce_code(out, load_source(what))
@@ -327,7 +328,7 @@ def _create_writer(*folders: Path) -> OutputWriter:
     """Return the writer of a command that reads the results in `folders`."""
     from peer.client.output_files import OutputWriter
 
-    from .results import CELL_FILES
+    from .reporting.results import CELL_FILES
 
     inputs = [folder / name for folder in folders for name in (*CELL_FILES, "scenario.toml")]
     return OutputWriter(get_output().home, inputs)
@@ -335,8 +336,8 @@ def _create_writer(*folders: Path) -> OutputWriter:
 
 def _announce_code(out: CommandOutput, chosen: ScenarioFile) -> None:
     """Name the user's files that a scenario is about to execute."""
+    from .experiments.user_code import list_files
     from .scenario import BUILTIN_DIRECTORY, expand_cells
-    from .user_code import list_files
 
     for path in list_files(expand_cells(chosen)):
         if path.resolve().is_relative_to(BUILTIN_DIRECTORY.resolve()):
@@ -348,8 +349,8 @@ def _encode_media(out: CommandOutput, chosen: ScenarioFile) -> None:
     """Encode a scenario's media, with the download prompt, progress and warnings of `task new`."""
     from peer.cli.datasets.media import choose_encoder, update_table
 
-    from .media_sources import find_media, locate_encoder, prepare_feed
     from .scenario import expand_cells
+    from .sources.media_sources import find_media, locate_encoder, prepare_feed
 
     cells = {(cell.data.source, cell.data.encoder): cell for cell in expand_cells(chosen)}
     for cell in cells.values():
@@ -363,7 +364,7 @@ def _encode_media(out: CommandOutput, chosen: ScenarioFile) -> None:
 def _print_comparison(
     out: CommandOutput, runs: dict[str, Results], against: str | None, target: Path | None = None
 ) -> None:
-    from . import result_comparison as compare
+    from .reporting import result_comparison as compare
 
     lines = compare.compare(runs, (next(iter(runs)), against) if against else None)
     if target is not None:

@@ -23,7 +23,7 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.learning.holdout import split
 from peer.tabular.io.file_listing import list_files
-from peer.tabular.io.sklearn_datasets import DATASETS
+from peer.tabular.io.formats.sklearn_datasets import DATASETS
 from peer.tabular.io.source_spec import Source
 from peer.tabular.loader import read_rows, read_rows_and_table
 from peer.tabular.profiling.column_inference import infer_definitions
@@ -32,9 +32,9 @@ from protocol.cards.task_drafts import draft_task, replace_task
 from protocol.cards.tasks import Column, Target, Task
 from protocol.model_registry import KINDS
 
-from .example_store import ExampleStore
-from .partition import group_by_site
-from .site_order import name_files
+from .sources.example_store import ExampleStore
+from .sources.partition import group_by_site
+from .sources.site_order import name_files
 
 SYNTHETIC_SOURCE: Final = "synthetic"
 """The name of the synthetic source, which generates one Gaussian cluster per class. The clusters

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from .release_defaults import Release
-from .site_order import order_names, warn_of_order
+from .sources.site_order import order_names, warn_of_order
 from .topology import NoSuchGraph, Pairs, sort_edges
 
 HEADERS: Final = (["source", "target"], ["from", "to"], ["src", "dst"])

@@ -14,7 +14,7 @@ from protocol.cards.forecasts import FORECAST_MODEL
 from protocol.model_registry import KINDS
 
 from .cells import Cell
-from .results import ERROR_METRICS, SCORE_RANGES
+from .reporting.results import ERROR_METRICS, SCORE_RANGES
 from .settings import Expectation
 
 

@@ -11,8 +11,9 @@ import msgspec
 
 from peer.text.errors import ControlError, Exit
 
-from . import results, runner
-from .results import CellResult
+from . import runner
+from .reporting import results
+from .reporting.results import CellResult
 from .scenario import Cell, ScenarioFile, expand_cells, load
 from .sim.trace import TraceEvent
 

@@ -19,19 +19,19 @@ from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.stored_statistics import MAX_CONTRIBUTORS, may_store_statistics
 
 from .algorithms.user_peer import Peer, get_peer_class
-from .array_datasets import read_examples
-from .array_sources import is_array_source
 from .cells import Cell, ScenarioError, ScenarioFile
 from .datasets import SYNTHETIC_SOURCE
 from .expectation_bounds import describe_vacuous_expectations
-from .missed_events import find_faults_without_effect
-from .results import CellResult, Results
+from .experiments.user_code import load_functions
+from .reporting.missed_events import find_faults_without_effect
+from .reporting.results import CellResult, Results
 from .scenario import DEFAULT_PEERS, expand_cells, partition_dataset
 from .settings import OWN_GOSSIP, SETTING_DEPENDENCIES, Data, Protocol
 from .sim.simulator import LARGE_NETWORK_PEERS
-from .site_order import warn_of_order
+from .sources.array_datasets import read_examples
+from .sources.array_sources import is_array_source
+from .sources.site_order import warn_of_order
 from .topology import is_connected
-from .user_code import load_functions
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,18 +34,19 @@ from peer.text.formatting import plural
 from peer.text.install_advice import format_install_command
 from protocol.versions import parse_version
 
-from . import result_comparison, results, runner, scenario, tidy_results
-from .array_sources import SITE_KEY, convert_source, holds_examples, name_arrays
+from . import runner, scenario
 from .cells import ScenarioError
 from .edge_lists import is_directed_graph, is_edge_list, list_networkx_edges
+from .experiments.user_code import IN_MEMORY, SIGNATURES
 from .ineffective_settings import list_run_warnings, list_warnings
-from .progress import Progress
 from .release_defaults import Release
-from .results import HOLDS, CellResult, Results, is_failure
+from .reporting import result_comparison, results, tidy_results
+from .reporting.progress import Progress
+from .reporting.results import HOLDS, CellResult, Results, is_failure
 from .runner import ExecutorOptions, RunBackend
 from .settings_validation import reject_deep_nesting
+from .sources.array_sources import SITE_KEY, convert_source, holds_examples, name_arrays
 from .topology import NoSuchGraph
-from .user_code import IN_MEMORY, SIGNATURES
 
 
 class Scenario:
@@ -132,7 +133,7 @@ class Scenario:
         Each failed expectation or invariant causes a `UserWarning`, and so do missed deadlines and
         scheduled events that did not happen. In a test, call `Run.assert_passed` on the result.
         """
-        from . import report
+        from .reporting import report
 
         output = CommandOutput(GlobalOptions())
         chosen = self._save_frames(Path(out), output)
@@ -240,7 +241,7 @@ class Run:
         return "\n".join(lines)
 
     def _repr_html_(self) -> str:
-        from . import report
+        from .reporting import report
 
         table = report.render_comparison_table(self._compare_cells())
         return table + report.render_warnings(self._list_problems())

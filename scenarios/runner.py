@@ -27,11 +27,13 @@ from peer.home.atomic_files import make_folder
 from peer.text.errors import ControlError, Exit
 from protocol.cards.forecasts import FORECAST_MODEL
 
-from . import results, sweep_executors, tidy_results, user_code
-from .baseline_cache import WHOLE_RUN, BaselineCache, open_cache
+from . import sweep_executors
+from .baselines.baseline_cache import WHOLE_RUN, BaselineCache, open_cache
 from .cells import Functions
-from .expectations import add_verdicts, judge_over_seeds
-from .results import QUARTERS, CellResult, PeerScore, Results
+from .experiments import user_code
+from .reporting import results, tidy_results
+from .reporting.expectations import add_verdicts, judge_over_seeds
+from .reporting.results import QUARTERS, CellResult, PeerScore, Results
 from .scenario import Cell, ScenarioError, ScenarioFile, build_world, expand_cells, parse
 from .sim.trace import TraceEvent
 
@@ -180,7 +182,7 @@ def _build_checked_world(cell: Cell, seed: int, on: RunBackend) -> World:
     if on != "sim" and world.model == FORECAST_MODEL:
         raise ScenarioError("Forecast scenarios run only in the simulator.", "omit --on")
     if cell.has_user_code:
-        from .custom_experiments import check_graph
+        from .experiments.custom_experiments import check_graph
 
         check_graph(cell, world)
     return world
@@ -265,11 +267,11 @@ def _keep_selected_baselines(cell: Cell, result: CellResult) -> CellResult:
 def _run_any_kind(
     cell: Cell, seed: int, on: RunBackend, cache: BaselineCache
 ) -> tuple[CellResult, list[TraceEvent], PeerMeasurements | None]:
-    from .baselines import compute_baselines, score_constant_answer
-    from .missed_events import add_missed_events
+    from .baselines.built_in import compute_baselines, score_constant_answer
+    from .reporting.missed_events import add_missed_events
 
     if cell.data.partition == "vertical":
-        from .vertical import run_vertical_cell
+        from .experiments.vertical import run_vertical_cell
 
         return run_vertical_cell(cell, seed, on), [], None
     if cell.upkeep.days is not None:
@@ -279,7 +281,7 @@ def _run_any_kind(
         return result, [], measurements
     world = _build_checked_world(cell, seed, on)
     if cell.has_user_code:
-        from .custom_experiments import run_experiment
+        from .experiments.custom_experiments import run_experiment
 
         outcome, baseline_results = run_experiment(cell, world, seed, cache)
     else:

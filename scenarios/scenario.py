@@ -31,15 +31,11 @@ from protocol.cards.task_drafts import replace_task
 from protocol.cards.tasks import Settings
 from protocol.wire import WireError
 
-from . import churn, heterogeneous_data, partition, topology
-from .array_datasets import load_array_dataset
-from .array_sources import is_array_source
+from . import churn, topology
 from .cells import RETRY_HINT, Cell, Functions, ScenarioError, ScenarioFile, derive_rng
-from .dataset_edits import append_bad_rows, apply_script, schedule_growth
 from .datasets import Dataset, concatenate_rows, load_dataset
 from .edge_lists import Graph, is_edge_list, load_graph
-from .forecasts import load_logs
-from .media_sources import find_media
+from .experiments.forecasts import load_logs
 from .peer_names import find_peers, index_names, name_peers
 from .release_defaults import UNSTATED_RELEASE, Release, parse_release, restore_defaults
 from .settings import LIST_SETTINGS, TABLES, Data, Expectation, ScenarioHeader, ScheduledFault
@@ -55,7 +51,12 @@ from .settings_validation import (
 )
 from .sim.inputs_and_results import Fault, Latency, NetworkConditions, PeerPlan, World
 from .sim.scoring import Scorer
-from .site_order import order_names
+from .sources import heterogeneous_data, partition
+from .sources.array_datasets import load_array_dataset
+from .sources.array_sources import is_array_source
+from .sources.dataset_edits import append_bad_rows, apply_script, schedule_growth
+from .sources.media_sources import find_media
+from .sources.site_order import order_names
 
 BUILTIN_DIRECTORY: Final = Path(__file__).parent / "bundled"
 """The directory that contains the built-in scenarios."""

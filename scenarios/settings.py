@@ -24,13 +24,13 @@ from peer.drafting.options import (
 from peer.drafting.rules import apply_rules
 from peer.home.toml import Table
 from peer.learning.model_plugins import list_all_kinds
-from peer.tabular.io.sklearn_datasets import DATASETS
+from peer.tabular.io.formats.sklearn_datasets import DATASETS
 from protocol.cards.forecasts import FORECAST_MODEL, MAX_HORIZON_STEPS
 from protocol.custom_models.messages import MAX_ROUNDS
 from protocol.model_registry import KINDS
 from protocol.secagg.attendance import MAX_WAIT_FOR_ABSENT_S
 
-from .results import DEFAULT_WITHIN
+from .reporting.results import DEFAULT_WITHIN
 from .sim.inputs_and_results import ATTACK_KINDS
 
 Share = Annotated[float, Meta(ge=0, le=1)]

@@ -23,8 +23,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from . import results
-from .results import HOLDS, Results
+from .reporting import results
+from .reporting.results import HOLDS, Results
 from .scenario import BUILTIN_DIRECTORY, list_builtin_scenarios, load
 
 REDUCTIONS: Final = {

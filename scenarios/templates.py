@@ -15,8 +15,8 @@ import tomlkit
 
 from peer import __version__
 
+from .experiments.user_code import list_files
 from .scenario import BUILTIN_DIRECTORY, ScenarioError, ScenarioFile, expand_cells, parse
-from .user_code import list_files
 
 DEFAULT_PEERS: Final = 8
 """The number of peers in the example trace when the scenario does not set a count."""

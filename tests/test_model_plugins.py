@@ -11,7 +11,7 @@ import pytest
 from peer.cli.tasks.parameter_types import ModelParam
 from peer.client.task_lookup import load_saved_task
 from peer.core.persisted_records import KeepTask, Saved
-from peer.core.tasks.class_coverage import describe_classes
+from peer.core.tasks.reporting.class_coverage import describe_classes
 from peer.core.tasks.table import open_usable_task
 from peer.doctor.checks import check_model_packages
 from peer.learning import model_plugins

@@ -134,7 +134,7 @@ TESTS = ("examples", "units", "test", "torch", "fuzz", "browser", "bench", "docs
 
 @pytest.mark.slow
 def test_declared_dependencies_match_imports() -> None:
-    # peer/tabular/io/structured_file_readers.py imports these by name.
+    # peer/tabular/io/formats/structured_file_readers.py imports these by name.
     imported = {"pyarrow", "pyreadstat"}
     imported |= {"psycopg", "pymysql"}  # SQLAlchemy imports these drivers.
     imported |= {"pillow_heif"}  # peer/media/decoding.py imports it by name.

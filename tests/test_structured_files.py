@@ -11,7 +11,7 @@ import pytest
 import xlsxwriter
 
 from peer.learning.errors import DataError
-from peer.tabular.io import structured_file_readers
+from peer.tabular.io.formats import structured_file_readers
 from peer.tabular.io.table import read_table
 
 

@@ -18,8 +18,8 @@ import pandas as pd
 
 from peer.core.events import TaskId, Trained
 from peer.core.jobs import ModelScored, RowsOpened, ScoreModel
-from peer.core.tasks import cell_warnings
-from peer.core.tasks.score_tracker import ScoreTracker
+from peer.core.tasks.reporting import cell_warnings
+from peer.core.tasks.scores.score_tracker import ScoreTracker
 from peer.drafting.builder import build_task
 from peer.drafting.options import TaskOptions
 from peer.drafting.task_request import NewTask

@@ -15,7 +15,7 @@ import numpy as np
 import pandas as pd
 
 from peer.local_api.api_client import Control
-from scenarios.synthetic_readings import generate_load
+from scenarios.sources.synthetic_readings import generate_load
 from scenarios.testbed.devices import Device, until
 
 from ..loopback import get_task_status, run_command, start_daemons, write_table

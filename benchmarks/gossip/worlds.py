@@ -16,7 +16,6 @@ import numpy as np
 from peer.learning.encoded_dataset import Rows
 from protocol.cards.task_drafts import replace_task
 from protocol.stored_statistics import MAX_CONTRIBUTORS
-from scenarios.partition import partition_rows
 from scenarios.sim.simulator import (
     Fault,
     NetworkConditions,
@@ -25,6 +24,7 @@ from scenarios.sim.simulator import (
     build_task,
     make_member_identity,
 )
+from scenarios.sources.partition import partition_rows
 from scenarios.topology import Pairs, build_graph
 
 from .tables import load_rows

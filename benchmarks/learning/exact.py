@@ -15,9 +15,9 @@ from peer.learning.holdout import split
 from peer.learning.local_statistics import compute_statistics, layout
 from peer.learning.models import fit
 from protocol.cards.tasks import Column, Settings, Target, Task
-from scenarios import partition
 from scenarios.datasets import card, load_dataset
 from scenarios.scenario import derive_rng
+from scenarios.sources import partition
 from scenarios.vectorized import engine
 from scenarios.vectorized.schedule import Conditions, FullView, meetings
 

@@ -18,7 +18,7 @@ from peer.learning.model_comparison import Comparison
 from peer.learning.variants.model_selection import ModelVariants
 from peer.worker.jobs import fit_local_model
 from protocol.cards.tasks import Task
-from scenarios.partition import group_by_site
+from scenarios.sources.partition import group_by_site
 
 SiteSplits = Mapping[str, tuple[Rows, Rows]]
 """The training and test rows of each site."""

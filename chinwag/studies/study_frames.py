@@ -16,7 +16,7 @@ from peer.expressions.errors import StudyError
 from peer.expressions.local_table import Frame
 from peer.expressions.query_parser import describe_unknown_column
 from peer.learning.errors import DataError
-from peer.tabular.io.fast_numbers import NumberCells
+from peer.tabular.io.cells.fast_numbers import NumberCells
 from peer.tabular.io.memory_source import MemorySource
 from peer.text.reading_doubt import list_doubts
 from peer.text.user_messages import get_plain_text

@@ -153,8 +153,8 @@ def _describe_revisions(home: Path, activity: Activity) -> list[dict[str, Any]]:
     from protocol.cards.tasks import open_built_in_task
 
     from ..client.task_lookup import load_saved_task, open_data_sources
+    from ..core.tasks.reporting.summary import describe
     from ..core.tasks.revisions import TaskLineage
-    from ..core.tasks.summary import describe
 
     if not activity.reports_convergence:
         return [dict(activity.description)]

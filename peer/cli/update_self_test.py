@@ -27,7 +27,7 @@ from protocol.wire import WireError
 from .. import __version__
 from ..client.models import find_published_result
 from ..core.persisted_records import Saved
-from ..core.tasks.summary import check_size
+from ..core.tasks.reporting.summary import check_size
 from ..home.config import Home, load_config, load_identity
 from ..home.database import open_for_reading
 from ..home.store import Store

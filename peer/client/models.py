@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ..core.events import TaskId
     from ..core.model_state.model_count import ModelCount
     from ..core.persisted_records import KeepResult, Saved
-    from ..core.tasks.model_history import KeptModel
+    from ..core.tasks.serving.model_history import KeptModel
     from ..home.config import TaskTable
     from ..learning.encoded_dataset import InputConventions
     from ..learning.fitted_models import Model
@@ -427,7 +427,7 @@ def _fit_shared(home: Path, shared: _SharedResult) -> StoredModel:
 def _load_shared_result(home: Path, name: str | None, use: str | None) -> _SharedResult:
     from protocol.cards.task_drafts import switch_to_mixture
 
-    from ..core.tasks.model_history import ModelHistory
+    from ..core.tasks.serving.model_history import ModelHistory
     from .task_lookup import load_saved_task, open_data_sources
 
     task_id, task, saved = load_saved_task(home, name, for_model=True)
@@ -492,7 +492,7 @@ def find_served_result(
 ) -> tuple[KeepResult, Arrays, Arrays | None] | None:
     """Like `find_published_result`, but return a kept model while that is served instead."""
     from ..core.gossip.state.sgd_replica import select_prefix
-    from ..core.tasks.model_history import ModelHistory
+    from ..core.tasks.serving.model_history import ModelHistory
 
     history = ModelHistory.from_saved(saved, task_id)
     if history.served is None:

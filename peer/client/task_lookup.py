@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from ..core.events import TaskId
     from ..core.persisted_records import Saved
-    from ..core.tasks.serving_revision import RevisionState
+    from ..core.tasks.serving.serving_revision import RevisionState
     from ..daemon.data_sources import DataSources
     from ..schemas.responses import Task as TaskSummary
     from ..schemas.responses import TaskStatus
@@ -94,7 +94,7 @@ def load_saved_task(
     and only an earlier one has a federated model.
     """
     from ..core.tasks.revisions import TaskLineage
-    from ..core.tasks.serving_revision import find_serving_revision
+    from ..core.tasks.serving.serving_revision import find_serving_revision
     from ..home.config import Home, load_config
     from ..home.store import read_saved
 
@@ -184,7 +184,7 @@ def has_saved_task(home: Path, name: str) -> bool:
 
 def _list_saved_revisions(saved: Saved, revisions: Mapping[TaskId, Task]) -> list[RevisionState]:
     from ..core.release_rule.ledger import read_hidden_scopes
-    from ..core.tasks.serving_revision import RevisionState
+    from ..core.tasks.serving.serving_revision import RevisionState
 
     hides_sums = not read_hidden_scopes(saved).isdisjoint(revisions)
     states = [RevisionState.from_saved(saved, *revision) for revision in revisions.items()]
@@ -203,7 +203,7 @@ def describe_model_caveat(saved: Saved, task_id: TaskId, task: Task) -> str | No
     from protocol.cards.tasks import open_built_in_task
 
     from ..core.tasks.revisions import TaskLineage
-    from ..core.tasks.serving_revision import RevisionState
+    from ..core.tasks.serving.serving_revision import RevisionState
 
     # The model of a single target has a `task` of its own, which expects other results.
     whole = open_built_in_task(saved.tasks[task_id].card)

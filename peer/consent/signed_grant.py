@@ -91,8 +91,8 @@ class SignedGrant:
         """Sign the owner's consent terms for a task with the device's `key`, effective from Unix
         time `at`.
 
-        `card` is the task description that the owner saw (from `peer.core.tasks.summary`), and
-        `name_of` maps a peer id to its display name.
+        `card` is the task description that the owner saw, and `name_of` maps a peer id to its
+        display name.
         """
         terms = grant.to_dict()
         if grant.hours is not None:

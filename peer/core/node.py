@@ -42,11 +42,15 @@ from .persisted_records import KeepGuest, Saved, StoredRecord
 from .sharing_report import ActivitySharing, SharingReporter
 from .signed_document_sync import MAX_TASKS
 from .studies.coordinator import Studies
-from .tasks.class_coverage import ClassSummary, describe_classes, list_classes
-from .tasks.latest_total import find_latest_total
 from .tasks.lifecycle import TaskLifecycle
 from .tasks.participation import Participation
-from .tasks.serving_revision import RevisionState, find_serving_revision, list_live_revisions
+from .tasks.reporting.class_coverage import ClassSummary, describe_classes, list_classes
+from .tasks.serving.latest_total import find_latest_total
+from .tasks.serving.serving_revision import (
+    RevisionState,
+    find_serving_revision,
+    list_live_revisions,
+)
 from .tasks.task_visits import TaskVisits
 from .vertical.coordinator import VerticalCoordinator
 

@@ -44,20 +44,20 @@ from .protocol_extension import NodeContext
 from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.statistics import SecureStatistics
-from .tasks.cell_warnings import (
+from .tasks.lifecycle import TaskLifecycle
+from .tasks.owner_decision import OwnerDecision
+from .tasks.participation import Participation
+from .tasks.removal.withdrawal import WithdrawalReporter, WithdrawalState
+from .tasks.reporting.cell_warnings import (
     describe_suspect_cells,
     has_worsened,
     list_file_messages,
     list_ignored_columns,
 )
-from .tasks.consent_text import FROZEN_REMOVAL, describe_removal, fit_to_members
-from .tasks.data_waits import find_file_wait, find_label_wait, is_file_unusable
-from .tasks.departure_advice import DepartureAdvisor
-from .tasks.history_status import describe_history, list_history_messages
-from .tasks.lifecycle import TaskLifecycle
-from .tasks.owner_decision import OwnerDecision
-from .tasks.participation import Participation
-from .tasks.participation_status import (
+from .tasks.reporting.consent_text import FROZEN_REMOVAL, describe_removal, fit_to_members
+from .tasks.reporting.data_waits import find_file_wait, find_label_wait, is_file_unusable
+from .tasks.reporting.departure_advice import DepartureAdvisor
+from .tasks.reporting.participation_status import (
     describe_status,
     find_earlier_model_wait,
     find_earlier_rows_wait,
@@ -65,11 +65,11 @@ from .tasks.participation_status import (
     find_state,
     list_refit_waits,
 )
-from .tasks.served_record import Origin
-from .tasks.served_recorder import ServedRecorder
-from .tasks.shortage_advice import ShortageAdvisor
-from .tasks.status_fields import TaskStatus
-from .tasks.withdrawal import WithdrawalReporter, WithdrawalState
+from .tasks.reporting.shortage_advice import ShortageAdvisor
+from .tasks.reporting.status_fields import TaskStatus
+from .tasks.serving.history_status import describe_history, list_history_messages
+from .tasks.serving.served_record import Origin
+from .tasks.serving.served_recorder import ServedRecorder
 
 
 class StatusReporter:

@@ -18,7 +18,7 @@ from protocol.light_dataclasses import dataclass
 
 from ..core.events import RowsAppended, RowsChanged, TaskId
 from ..home.config import TaskTable
-from ..tabular.io.conversion_to_csv import MAX_FILE_BYTES
+from ..tabular.io.formats.conversion_to_csv import MAX_FILE_BYTES
 from ..tabular.io.source_spec import Source, stat_source
 from .append_tracker import AppendTracker, LogState
 

@@ -37,9 +37,9 @@ from ..core.node import Node
 from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
 from ..core.software_distribution import ReleaseJob
 from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
-from ..core.tasks.model_history import KeptModel
 from ..core.tasks.owner_decision import OwnerDecision
-from ..core.tasks.serving_revision import find_serving_revision
+from ..core.tasks.serving.model_history import KeptModel
+from ..core.tasks.serving.serving_revision import find_serving_revision
 from ..home.config import Home, TaskTable
 from ..home.datasets import DatasetRegistry
 from ..home.served_files import RowsVersion, describe_fallback

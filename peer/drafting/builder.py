@@ -20,7 +20,7 @@ from protocol.model_registry import KINDS
 from protocol.signed_envelopes import MAX_BODY_BYTES
 from protocol.wire import OutOfBounds, WireError
 
-from ..core.tasks.summary import check_size
+from ..core.tasks.reporting.summary import check_size
 from ..expressions.errors import StudyError
 from ..expressions.task_definitions import select_task_definitions
 from ..learning.embeddings import parse_embedding

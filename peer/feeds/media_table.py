@@ -34,7 +34,7 @@ from ..media.examples import Example, Listing, Skipped, find_subfolder
 from ..media.groups import Fingerprint, Member, assign_groups, parse_time
 from ..media.limits import UnreadableError, open_example, stamp_file
 from ..media.losses import describe_indistinct, describe_losses
-from ..tabular.io.label_text import fold_separators
+from ..tabular.io.cells.label_text import fold_separators
 from ..worker.media_split import BURST_PREFIX, FOLDER_COLUMN, TAUGHT_COLUMN
 from .encoder_requests import EncodedContent
 from .media_sources import compute_stamp, list_source

@@ -18,7 +18,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from ..tabular.io.label_text import shorten_label
+from ..tabular.io.cells.label_text import shorten_label
 from .storage import MqttSettings
 
 TIME_COLUMN: Final = "time"

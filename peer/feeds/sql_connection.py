@@ -102,7 +102,7 @@ def _connect_sqlite(url: URL, cleanup: ExitStack) -> Connection:
     if not path.is_file():  # SQLite would create the file.
         raise ExportFailed("connect", f"there is no file {url.database}")
     if not os.access(path.parent, os.W_OK) or not os.access(path, os.W_OK):
-        from ..tabular.io.structured_file_readers import locate_database
+        from ..tabular.io.formats.structured_file_readers import locate_database
 
         path = cleanup.enter_context(locate_database(path))
     return _open(url.set(database=str(path)))

@@ -28,7 +28,7 @@ from ..home.atomic_files import make_private_folder, replace_file, sync_folder, 
 from ..home.datasets import FEEDS_FOLDER
 from ..learning.errors import DataError, describe_os_error
 from ..media.examples import Example, Listing, Skipped
-from ..tabular.io.label_text import fold_separators
+from ..tabular.io.cells.label_text import fold_separators
 from ..text.errors import ControlError
 from .storage import Feed, MediaSettings, list_feeds
 

@@ -34,13 +34,13 @@ from .encoding.missing_inputs import MissingInputs
 from .encoding.sample_weights import add_sample_weights
 from .encoding.target_encoding import TargetBuilder
 from .encoding.winsorizing import Winsorizer
-from .io.fast_numbers import NumberCells
+from .io.cells.fast_numbers import NumberCells
+from .io.delimited.non_data_row_filter import IrregularLines
+from .io.delimited.tokenizer import Block
 from .io.growing_file_reader import ProgressCallback
 from .io.memory_source import MemorySource
-from .io.non_data_row_filter import IrregularLines
 from .io.source_spec import Source, SourceLike
 from .io.table import Table, process_table, quote_cell, read_table
-from .io.tokenizer import Block
 from .mapping.class_label_mapping import NO_CLASS
 from .mapping.column_mapping import (
     adapt_to_encoded_table,

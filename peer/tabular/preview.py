@@ -24,10 +24,10 @@ from ..text.user_messages import UserMessage, get_cause
 from .dates.date_formats import detect_date_format
 from .dates.split_timestamps import find_clock_column, find_date_column, lacks_time_of_day
 from .encoding.row_display import EMPTY_PREVIEW, decode_row
+from .io.delimited.tokenizer import Block
 from .io.file_validation import source_id, source_label
 from .io.growing_file_reader import ProgressCallback
 from .io.table import Table, process_table, read_table
-from .io.tokenizer import Block
 from .loader import read_rows_to_join
 from .mapping.column_mapping import ColumnMismatch, locate_columns, resolve_task_mapping
 from .mapping.column_request import request_task_columns

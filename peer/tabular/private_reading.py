@@ -24,7 +24,7 @@ import numpy as np
 
 from ..learning.errors import DataError
 from .dates.date_formats import DateFormat, DateFormatDetector, find_stated_order
-from .io.date_parsing import DAY_FIRST, NAT, TIME_ONLY, parse_date_cells
+from .io.cells.date_parsing import DAY_FIRST, NAT, TIME_ONLY, parse_date_cells
 from .io.source_spec import Source
 from .io.table import Table
 from .profiling.column_format_detector import MAX_INVALID_FRACTION

@@ -14,7 +14,7 @@ from ..learning.errors import DataError
 from ..learning.input_limits import LimitCheck
 from ..learning.stats.sufficient_statistics import Floats
 from ..text.formatting import format_list
-from .io.non_data_row_filter import MAX_NAMED_LINES
+from .io.delimited.non_data_row_filter import MAX_NAMED_LINES
 
 NO_INPUTS: Final = DataError(
     "A row has none of the model's inputs.", "fill in at least one input of each row"

@@ -25,9 +25,9 @@ from ..learning.stats.sufficient_statistics import Floats
 from ..text.cell_text import MISSING, find_similar_name
 from ..text.user_messages import add_hint
 from .dates.date_formats import detect_date_format
-from .io.fast_numbers import factorize
+from .io.cells.fast_numbers import factorize
+from .io.delimited.tokenizer import Block
 from .io.table import Table, read_table
-from .io.tokenizer import Block
 from .mapping.column_mapping import resolve_task_mapping
 
 MAX_HASHED_COLUMNS: Final = 12

@@ -34,7 +34,7 @@ from ..core.events import (
 )
 from ..core.jobs import RowsOpened
 from ..core.studies.coordinator import Studies
-from ..core.tasks.summary import check_size
+from ..core.tasks.reporting.summary import check_size
 from ..daemon.device_warnings import explain_internal_error
 from ..home.audit_log import AuditReport, read_audit_log
 from ..home.database import StoreError

@@ -19,8 +19,8 @@ from msgspec import UNSET, UnsetType
 from starlette.requests import Request
 
 from ..core.events import RowsChanged, TaskId
-from ..core.tasks.class_coverage import ClassSummary
 from ..core.tasks.owner_decision import OwnerDecision
+from ..core.tasks.reporting.class_coverage import ClassSummary
 from ..feeds.encoder_process import get_encoder_process
 from ..feeds.storage import Feed, MediaSettings, find_feed, list_feeds
 from ..feeds.taught_examples import TaughtExamples, find_taught_examples
@@ -29,7 +29,7 @@ from ..operations.commands import find_task_status, send_notice, submit_command
 from ..schemas.requests import RequestModel
 from ..schemas.responses import ResponseModel
 from ..status.task_records import Served
-from ..tabular.io.label_text import find_spelling, fold_separators
+from ..tabular.io.cells.label_text import find_spelling, fold_separators
 from ..text.errors import ControlError, Exit
 from ..text.formatting import format_list
 from .example_uploads import discard_upload, list_readers, parse_label, report_data_errors

@@ -29,10 +29,10 @@ from ..learning.models.forecast import to_keyed_rows, to_rows
 from ..learning.multi_model_tasks.multi_target import select_target
 from ..learning.variants.local_trees import can_have_trees
 from ..tabular.encoding.encoders import add_conventions
+from ..tabular.io.delimited.tokenizer import Block
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.source_spec import SourceLike
 from ..tabular.io.table import Table, read_table
-from ..tabular.io.tokenizer import Block
 from ..tabular.loader import TableObserver, read_rows, read_rows_and_table
 from ..tabular.mapping.column_request import MapCommand
 from ..tabular.profiling.ignored_columns import describe_ignored_columns

@@ -18,9 +18,9 @@ from ..learning.fitted_models import Classifier, Model, Transformer
 from ..learning.input_limits import InputLimits, find_input_limits
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.dates.time_zones import add_time_zones
+from ..tabular.io.delimited.tokenizer import NO_GAP, Gap
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
-from ..tabular.io.tokenizer import NO_GAP, Gap
 from ..tabular.loader import PredictionInput, open_to_predict
 from ..tabular.refused_rows import RefusedRows
 from .in_place_prediction import check_rewritable, require_every_line

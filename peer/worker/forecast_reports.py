@@ -38,8 +38,8 @@ from ..learning.forecasting.unusual import UnusualReading, group_events
 from ..learning.models import fit
 from ..learning.models.forecast import ForecastModel, get_settings
 from ..learning.stats.pooled_moments import NothingLearned
+from ..tabular.io.delimited.non_data_row_filter import INCOMPLETE
 from ..tabular.io.growing_file_reader import has_unterminated_line
-from ..tabular.io.non_data_row_filter import INCOMPLETE
 from ..tabular.io.source_spec import Source
 from ..tabular.series.log_tail import FullReadNeeded, LogTail
 from ..tabular.series.readings import Readings, order_log, parse_log, resample_for_task

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from ..learning.errors import DataError
-from ..tabular.io.file_formats import has_text_lines
+from ..tabular.io.formats.file_formats import has_text_lines
+from ..tabular.io.formats.structured_file_readers import is_plain_json
+from ..tabular.io.formats.workbooks import is_plain_workbook
 from ..tabular.io.growing_file_reader import open_prefix
-from ..tabular.io.structured_file_readers import is_plain_json
 from ..tabular.io.text_table import Table
-from ..tabular.io.workbooks import is_plain_workbook
 from ..text.formatting import plural
 
 OTHER_OUTPUT_ADVICE: Final = "choose another file with --out"

@@ -38,7 +38,7 @@ from ..core.jobs import (
     VersionVerdict,
 )
 from ..core.model_jobs import PredictNewest, UseModel
-from ..core.tasks.model_history import can_keep_models
+from ..core.tasks.serving.model_history import can_keep_models
 from ..drafting.model_choice import NEURAL_NETWORKS
 from ..home.moved_files import suggest_relocation
 from ..home.served_files import Basis, ServedFile, ServedIndex

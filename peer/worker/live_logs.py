@@ -18,8 +18,8 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import Task
 
 from ..tabular.dates.time_zones import load_zone
-from ..tabular.io.conversion_to_csv import MAX_FILE_BYTES
 from ..tabular.io.file_listing import list_files, measure_text_size
+from ..tabular.io.formats.conversion_to_csv import MAX_FILE_BYTES
 from ..tabular.io.source_spec import Source
 from ..tabular.series.log_tail import LogTail, open_log
 from ..tabular.settled_source import SettledSource

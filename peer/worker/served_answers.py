@@ -42,11 +42,11 @@ from ..learning.input_limits import InputLimits, lift_limits
 from ..learning.stats.sufficient_statistics import Floats
 from ..learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
 from ..tabular.encoding.encoders import add_conventions
+from ..tabular.io.delimited.tokenizer import Block
 from ..tabular.io.output_format import write_table
 from ..tabular.io.reshaping import FilledRows
 from ..tabular.io.source_spec import Source
 from ..tabular.io.text_table import Table
-from ..tabular.io.tokenizer import Block
 from ..tabular.loader import PredictionInput, open_manual_row, open_to_predict
 from ..tabular.refused_rows import RefusedRows
 from ..tabular.series.log_tail import ends_in_empty_row

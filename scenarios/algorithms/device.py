@@ -18,7 +18,7 @@ import numpy as np
 
 from peer.learning.encoded_dataset import Rows
 
-from ..local_training import Array, LocalTraining, train_peer
+from ..experiments.local_training import Array, LocalTraining, train_peer
 from ..settings import Algorithm
 from ..sim.event_queue import EventQueue
 from ..sim.trace import Trace

@@ -16,9 +16,9 @@ from typing import Final
 import numpy as np
 
 from ..cells import ScenarioError
-from ..local_training import Array
+from ..experiments.local_training import Array
+from ..experiments.user_code import CODE_HINT, UserFunction
 from ..sim.trainer import SimulatedTrainer
-from ..user_code import CODE_HINT, UserFunction
 from .device import Device, Environment
 from .messages import HEADER_BYTES, compute_size_bytes
 

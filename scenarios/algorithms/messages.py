@@ -13,7 +13,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import ArrayLike
 
-from ..local_training import Array
+from ..experiments.local_training import Array
 
 HEADER_BYTES: Final = 8
 """The size of a message's length and round."""

@@ -11,14 +11,14 @@ import numpy as np
 from protocol.cards.tasks import Task
 
 from ..cells import Cell
-from ..local_training import Array, LocalTraining, keep_finite
-from ..results import HOLDS, NOT_OBSERVED
+from ..experiments.local_training import Array, LocalTraining, keep_finite
+from ..experiments.user_code import UserFunction, preserve_global_generators
+from ..reporting.results import HOLDS, NOT_OBSERVED
 from ..sim.byzantine import POISONING_ATTACKS
 from ..sim.event_queue import EventQueue
 from ..sim.inputs_and_results import Outcome, Sample, World
 from ..sim.peer_measurements import PeerMeasurements, measure_spread
 from ..sim.trainer import SimulatedTrainer
-from ..user_code import UserFunction, preserve_global_generators
 from .device import Device, Environment
 from .faults import begin_fault
 from .graph import CommunicationGraph

@@ -11,9 +11,9 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from ..cells import ScenarioError, derive_rng
-from ..local_training import Array, reject_divergence
+from ..experiments.local_training import Array, reject_divergence
+from ..experiments.user_code import CODE_HINT, UserFunction
 from ..sim.trainer import SimulatedTrainer
-from ..user_code import CODE_HINT, UserFunction
 from .device import Device, Environment
 from .messages import Message, compute_size_bytes, freeze_arrays
 

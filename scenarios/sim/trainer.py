@@ -22,7 +22,7 @@ from peer.core.jobs import (
     UpdateWeights,
 )
 from peer.core.release_rule.jobs import CompareRows, DeleteCopies, LoadLegacyRows
-from peer.core.tasks.removed_rows import drop_row_fingerprints
+from peer.core.tasks.removal.removed_rows import drop_row_fingerprints
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit

@@ -36,7 +36,7 @@ from protocol.signed_envelopes import open_card
 from protocol.tensors import Array, Arrays
 from protocol.wire import decode
 
-from ..results import HOLDS, NOT_OBSERVED
+from ..reporting.results import HOLDS, NOT_OBSERVED
 from ..sim.invariants import POOLED_TOLERANCE, find_components
 from ..sim.peer_measurements import measure_spread
 

@@ -16,7 +16,7 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
 from peer.text.errors import ControlError
 
-from ..results import HOLDS, NOT_OBSERVED, is_failure
+from ..reporting.results import HOLDS, NOT_OBSERVED, is_failure
 from ..sim.inputs_and_results import World
 from ..sim.invariants import RECOVERY_TIME_S, find_components
 from ..sim.peer_measurements import PeerMeasurements

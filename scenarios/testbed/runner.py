@@ -36,7 +36,7 @@ from peer.text.errors import ControlError, Exit
 from protocol.model_registry import KINDS
 
 from ..lan import Host, Lan
-from ..results import HOLDS, is_failure
+from ..reporting.results import HOLDS, is_failure
 from ..sim.inputs_and_results import Fault, Outcome, Sample, Violation, World
 from ..sim.simulator import build_task, make_member_identity
 from ..sim.trace import CONTEXT_EVENTS, TraceEvent

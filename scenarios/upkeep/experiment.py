@@ -18,8 +18,8 @@ from peer.worker.jobs import fit_local_model
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 
 from ..datasets import concatenate_rows
-from ..missed_events import find_missed_upkeep
-from ..results import HOLDS, CellResult, PeerScore, Sample, serialize_fault
+from ..reporting.missed_events import find_missed_upkeep
+from ..reporting.results import HOLDS, CellResult, PeerScore, Sample, serialize_fault
 from ..scenario import Cell, ScenarioError
 from ..sim.coverage import average_running_peers, measure_coverage
 from ..sim.peer_measurements import PeerMeasurements

@@ -6,7 +6,7 @@ import pytest
 from sklearn.base import clone
 
 from chinwag import GossipForecaster, Network
-from scenarios.synthetic_readings import generate_load
+from scenarios.sources.synthetic_readings import generate_load
 from tests.promises.notebook import round_trip
 
 

@@ -15,7 +15,7 @@ import pytest
 import chinwag
 from peer.learning.stats.sufficient_statistics import pooled_rows
 from peer.local_api.api_client import Control
-from scenarios.synthetic_readings import generate_load
+from scenarios.sources.synthetic_readings import generate_load
 from scenarios.testbed.devices import Device, provision_network, until
 from tests.chinwag.estimators.test_daemon_backend import LocalHost
 

@@ -21,7 +21,7 @@ from peer.service.access_check import (
     WINDOWS_NO_PEER_WARNING,
     check_access,
 )
-from peer.tabular.io.structured_file_readers import build_read_only_uri
+from peer.tabular.io.formats.structured_file_readers import build_read_only_uri
 
 
 @pytest.mark.parametrize(("platform", "is_named"), [("darwin", True), ("linux", False)])

@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 
 import chinwag
+from peer.tabular.io.cells.number_formats import ColumnFormat
 
 from . import homes, notebook, promised, release
 
@@ -60,6 +61,18 @@ def test_old_pickled_estimator_gives_same_output(
     for each in (fitted, notebook.round_trip(fitted)):
         assert np.allclose(notebook.compute_outputs(each), told["estimators"][model], rtol=1e-9)
         assert each.task_ == each.model_.task
+
+
+def test_number_format_in_an_old_pickled_estimator_loads(tmp_path):
+    """An estimator holds such a format if it was fitted on numbers written as text."""
+    path = tmp_path / "format.pickle"
+    path.write_bytes(  # Release 0.15.0 wrote these bytes.
+        b"ccopy_reg\n_reconstructor\np0\n(cpeer.tabular.io.number_formats\nColumnFormat\np1\n"
+        b"c__builtin__\nobject\np2\nNtp3\nRp4\n(lp5\nI01\naI01\naI00\naV\np6\naVkg\np7\n"
+        b"ac__builtin__\nfrozenset\np8\n((lp9\ntp10\nRp11\na(dp12\naI00\naI00\na(tag8\n((lp13\n"
+        b"tp14\nRp15\nag8\n((lp16\ntp17\nRp18\na(tag6\nag6\na(tab."
+    )
+    assert notebook.load_pickle(path) == ColumnFormat(True, True, unit="kg")
 
 
 @pytest.mark.parametrize("name", promised.SCENARIOS.split())

@@ -29,7 +29,7 @@ sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from peer.daemon.trainer import ONE_THREAD
 from scenarios import soak
-from scenarios.results import cell_files, unpack_trace
+from scenarios.reporting.results import cell_files, unpack_trace
 from scenarios.runner import run_cell
 from scenarios.scenario import expand_cells, parse
 from scenarios.sim.trace import pack_trace

@@ -7,9 +7,9 @@ import pytest
 from chinwag import Peer, Scenario
 from peer.terminal.output import CommandOutput, GlobalOptions
 from scenarios import runner
-from scenarios.baseline_cache import WHOLE_RUN, open_cache
+from scenarios.baselines.baseline_cache import WHOLE_RUN, open_cache
 from scenarios.bundled.algorithms import softmax_model
-from scenarios.progress import Progress
+from scenarios.reporting.progress import Progress
 from scenarios.scenario import ScenarioError, expand_cells
 
 

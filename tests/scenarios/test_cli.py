@@ -15,7 +15,7 @@ import pytest
 import chinwag
 from peer.terminal.output import CommandOutput, GlobalOptions
 from scenarios import runner
-from scenarios.progress import Progress
+from scenarios.reporting.progress import Progress
 from scenarios.scenario import list_builtin_scenarios
 
 ROOT = Path(__file__).parents[2]

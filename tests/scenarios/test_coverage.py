@@ -3,8 +3,8 @@
 import pytest
 
 from peer.core.gossip.state import statistics
-from scenarios.report import render_report
-from scenarios.results import Results
+from scenarios.reporting.report import render_report
+from scenarios.reporting.results import Results
 from scenarios.runner import run_cell
 from scenarios.scenario import ScenarioError, build_world, expand_cells, parse
 

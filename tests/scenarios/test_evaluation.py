@@ -10,7 +10,7 @@ import pytest
 
 from peer.core.events import Notify, Seconds
 from peer.core.jobs import ScoreModel
-from peer.core.tasks.score_tracker import compute_noise_margin
+from peer.core.tasks.scores.score_tracker import compute_noise_margin
 from peer.learning.models import fit
 from protocol.exchange import Epoch
 from scenarios.sim.host import JOB_S, SimulatedHost

@@ -10,10 +10,10 @@ from sklearn.metrics import roc_auc_score
 
 from chinwag import Scenario
 from peer.worker.jobs import fit_local_model
-from scenarios import result_comparison
-from scenarios.results import HOLDS, CellResult, PeerScore, Results
+from scenarios.reporting import result_comparison
+from scenarios.reporting.results import HOLDS, CellResult, PeerScore, Results
+from scenarios.reporting.targets import NEVER, find_arrival
 from scenarios.scenario import ScenarioError, build_world, expand_cells, parse, partition_dataset
-from scenarios.targets import NEVER, find_arrival
 
 SMALL = {"seeds": [1], "baselines": ["pooled"], "peers": {"count": 3}, "stop": {"seconds": 4}}
 

@@ -10,11 +10,11 @@ import numpy as np
 import pytest
 
 from peer.core.gossip.state.epoch_rule import EpochRule
-from scenarios import partition
 from scenarios.datasets import SYNTHETIC_SOURCE, load_dataset
 from scenarios.scenario import derive_rng
 from scenarios.sim.inputs_and_results import Fault, PeerPlan, World
 from scenarios.sim.simulator import Simulation
+from scenarios.sources import partition
 
 GONE = (1, 4)
 LATE = (6, 7)

@@ -16,7 +16,8 @@ import pytest
 
 import chinwag
 from peer.text.errors import ControlError
-from scenarios import experiment_rerun, report, results, runner
+from scenarios import experiment_rerun, runner
+from scenarios.reporting import report, results
 from scenarios.runner import ExecutorOptions
 from scenarios.scenario import ScenarioError, ScenarioFile, build_world, expand_cells, load, parse
 

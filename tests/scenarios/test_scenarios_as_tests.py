@@ -10,9 +10,10 @@ import numpy as np
 import pytest
 
 from chinwag import Run, Scenario, __version__
-from scenarios import report, results, runner
+from scenarios import runner
 from scenarios.experiment_rerun import replay_cell
 from scenarios.release_defaults import parse_release
+from scenarios.reporting import report, results
 from scenarios.scenario import ScenarioError, build_world, expand_cells, load
 from scenarios.sim.simulator import Simulation
 

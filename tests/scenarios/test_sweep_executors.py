@@ -15,7 +15,8 @@ from pathlib import Path
 import pytest
 
 from peer.text.errors import ControlError
-from scenarios import results, runner, sweep_executors
+from scenarios import runner, sweep_executors
+from scenarios.reporting import results
 from scenarios.runner import ExecutorOptions
 from scenarios.scenario import parse
 

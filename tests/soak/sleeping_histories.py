@@ -24,8 +24,8 @@ from peer.core import events as ev
 from peer.core.jobs import RowsOpened
 from peer.core.model_jobs import Serving
 from peer.core.node import NodeConfig
-from peer.core.tasks.class_coverage import describe_classes
-from peer.core.tasks.serving_revision import find_serving_revision, list_live_revisions
+from peer.core.tasks.reporting.class_coverage import describe_classes
+from peer.core.tasks.serving.serving_revision import find_serving_revision, list_live_revisions
 from peer.drafting.builder import build_task
 from peer.drafting.model_choice import draft_network
 from peer.drafting.network_view import Member, NetworkView

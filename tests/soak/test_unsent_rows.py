@@ -15,7 +15,7 @@ import pytest
 
 from peer.client.models import _find_total
 from peer.core import events as ev
-from peer.core.tasks.latest_total import find_latest_total
+from peer.core.tasks.serving.latest_total import find_latest_total
 from peer.learning.encoded_dataset import Rows
 from peer.learning.stats.sufficient_statistics import estimate_peer_count, units
 from protocol.cards.task_drafts import draft_task

@@ -397,7 +397,7 @@ def _load_task_card(home: Path, name: str) -> Task | None:
     """Return a stored task definition in its REST representation, or None if this device has not
     received it.
     """
-    from ...core.tasks.summary import describe
+    from ...core.tasks.reporting.summary import describe
 
     try:
         task_id, task, _ = load_saved_task(home, name)

@@ -79,7 +79,7 @@ def _format_row(model: KeptVersion, versions: ModelVersions, task: Task) -> list
 
 def _load_task(home: Path, reference: str | None) -> tuple[TaskId, Task, Saved]:
     """Load a task from the store. Raises ControlError unless it is of a kind that keeps models."""
-    from ...core.tasks.model_history import can_keep_models
+    from ...core.tasks.serving.model_history import can_keep_models
 
     task_id, task, saved = load_saved_task(home, reference)
     if not can_keep_models(task):
@@ -92,8 +92,8 @@ def summarize_versions(home: Path, task_id: TaskId, task: Task, saved: Saved) ->
     """Describe the kept models in the store, with the scores that the daemon last stored."""
     from protocol.membership.identity import format_short_id
 
-    from ...core.tasks.history_status import describe_history
-    from ...core.tasks.model_history import ModelHistory
+    from ...core.tasks.serving.history_status import describe_history
+    from ...core.tasks.serving.model_history import ModelHistory
     from .participants import load_device_names
 
     kept = ModelHistory.from_saved(saved, task_id)
@@ -108,7 +108,7 @@ def _score_again(
     home: Path, task_id: TaskId, task: Task, saved: Saved, versions: ModelVersions
 ) -> ModelVersions:
     """Score the kept models on the file as it is now. If it is unusable, the stored scores stay."""
-    from ...core.tasks.model_history import ModelHistory
+    from ...core.tasks.serving.model_history import ModelHistory
     from ...learning.errors import DataError
     from ...learning.models import fit
     from ...worker.jobs import split_model_arrays
@@ -128,7 +128,7 @@ def _score_again(
 
 def choose_version(home: Path, reference: str, version: int | None) -> None:
     """Pin a kept model, or with None serve the newest, through the daemon or else in its store."""
-    from ...core.tasks.model_history import ModelHistory
+    from ...core.tasks.serving.model_history import ModelHistory
     from ...home.store import Store
 
     task_id, task, saved = _load_task(home, reference)

@@ -25,9 +25,9 @@ import click
 
 from ...client.output_files import OutputWriter
 from ...learning.errors import DataError
+from ...tabular.io.delimited.tokenizer import NO_GAP, Gap
 from ...tabular.io.file_validation import join_sheet_source
 from ...tabular.io.output_format import OutputFormat, print_table, write_table
-from ...tabular.io.tokenizer import NO_GAP, Gap
 from ...tabular.mapping.column_mapping import ColumnMismatch
 from ...terminal.output import CommandOutput
 from ...text.formatting import escape_unprintable, plural

@@ -22,8 +22,8 @@ from protocol.versions import parse_version
 
 from ...client.network_view import fetch_network_view
 from ...client.responses import view_response
-from ...core.tasks.consent_text import fit_to_members
-from ...core.tasks.summary import describe
+from ...core.tasks.reporting.consent_text import fit_to_members
+from ...core.tasks.reporting.summary import describe
 from ...drafting.builder import Draft, build_task
 from ...drafting.model_choice import draft_network
 from ...drafting.network_view import NetworkView

@@ -28,7 +28,7 @@ from ...local_api.api_client import Control
 from ...media.encoder_files import DEFAULT_ENCODERS
 from ...media.examples import Example, detect_medium, find_subfolder, list_folder, list_texts
 from ...media.label_tables import LabelTable, find_label_table, list_labelled_files
-from ...tabular.io.label_text import find_spelling
+from ...tabular.io.cells.label_text import find_spelling
 from ...tabular.io.table import read_table
 from ...tabular.mapping.class_label_mapping import NO, YES
 from ...tabular.profiling.column_profile import MAX_INTEGER_CLASSES

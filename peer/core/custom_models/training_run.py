@@ -30,9 +30,9 @@ from ...status.wording import Subject, describe_wait
 from ...text.formatting import format_bytes, join_names
 from ..events import TaskId
 from ..tasks.owner_decision import OwnerDecision
-from ..tasks.participation_status import TaskState, explain_denial
-from ..tasks.status_fields import TaskStatus
-from ..tasks.summary import build_empty_status, describe_common_fields
+from ..tasks.reporting.participation_status import TaskState, explain_denial
+from ..tasks.reporting.status_fields import TaskStatus
+from ..tasks.reporting.summary import build_empty_status, describe_common_fields
 from .checkpoints import Checkpoint
 
 STOP_REASONS: Final = {

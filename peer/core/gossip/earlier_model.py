@@ -16,7 +16,7 @@ from ...learning.training.revised_weights import ScaledWeights, convert_model
 from ..protocol_extension import NodeContext
 from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import Participation
-from ..tasks.superseded_revisions import has_departed
+from ..tasks.serving.superseded_revisions import has_departed
 from .state.served_weights import HANDOVER_EXCHANGES, ServedPhase
 from .state.training_pace import RETRAIN_CHANGE
 from .state.weights import WeightsPart

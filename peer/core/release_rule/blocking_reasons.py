@@ -12,7 +12,7 @@ from ...status.waits import Remedy, RemedyKind, Wait
 from ...status.wording import Subject, describe_block
 from ...text.formatting import join_names
 from ..events import TaskId
-from ..tasks.status_fields import LedgerStatus
+from ..tasks.reporting.status_fields import LedgerStatus
 from .exposure_text import (
     PER_SITE_EXPOSURE,
     WAIVER_EXPOSURE,

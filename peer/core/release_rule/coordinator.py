@@ -39,7 +39,7 @@ from ..overlay.connection_table import Link
 from ..persisted_records import Saved
 from ..protocol_extension import Extension, NodeContext
 from ..tasks.owner_decision import OwnerDecision
-from ..tasks.status_fields import LedgerStatus
+from ..tasks.reporting.status_fields import LedgerStatus
 from . import accounts
 from .approval_notices import ApprovalNotices
 from .blocking_reasons import LedgerReporter

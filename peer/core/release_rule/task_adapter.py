@@ -21,7 +21,7 @@ from ..secagg.absence.model_coverage import CoverageReporter
 from ..secagg.statistics import SecureStatistics
 from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import Participation
-from ..tasks.status_fields import TaskStatus
+from ..tasks.reporting.status_fields import TaskStatus
 
 if TYPE_CHECKING:
     from .coordinator import LedgerCoordinator

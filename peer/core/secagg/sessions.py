@@ -43,8 +43,8 @@ from ..protocol_extension import NodeContext
 from ..release_rule.task_adapter import NO_LEDGER_STATUS, LedgerTasks, get_scope_status
 from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import EPOCH_SLACK_S, Participation
+from ..tasks.reporting.status_fields import TaskStatus
 from ..tasks.result_fetches import CATCH_UP_FETCHES
-from ..tasks.status_fields import TaskStatus
 from .differential_privacy import NoisyTasks, lacks_finished_model
 from .groups.group_run_status import describe_group_runs, refine_group_wait
 from .session_frames import choose_link, encode_sends, has_capability

@@ -40,7 +40,6 @@ from ..owner_commands import OwnerCommands
 from ..persisted_records import KeepGrant, KeepTask, Saved, StoredRecord
 from ..protocol_extension import Extension, NodeContext
 from ..signed_document_sync import CardSync
-from .data_waits import is_file_unusable
 from .known_task import KnownTask
 from .notices import (
     CLUSTER_BYTES,
@@ -52,7 +51,8 @@ from .notices import (
 )
 from .owner_decision import OwnerDecision
 from .participation import Participation
-from .superseded_revisions import (
+from .reporting.data_waits import is_file_unusable
+from .serving.superseded_revisions import (
     erase_revision,
     hand_over_waits,
     list_replaced_revisions,

@@ -17,7 +17,7 @@ from protocol.signed_envelopes import MAX_BODY_BYTES
 from protocol.wire import OutOfBounds, WireError
 
 from ..persisted_records import Saved, StoreValue
-from .summary import check_size
+from .reporting.summary import check_size
 
 MAX_NOTICES: Final = 2048
 """Number of stored notices above which only those of a task's author are added. They take at most

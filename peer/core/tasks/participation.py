@@ -35,25 +35,25 @@ from ..notifications import (
     TaskOpened,
 )
 from ..persisted_records import Saved, StoredRecord, StoreValue
-from .consent_text import has_exact_unlearning
-from .contributor_wait import ContributorWait, WaitState
-from .earlier_rows import EarlierModel
 from .epoch_schedule import EpochSchedule
 from .local_rows import LocalRows
 from .own_class_history import OwnClassHistory
 from .owner_decision import OwnerDecision
-from .refit_policy import choose_refit_policy
-from .removed_rows import drop_row_fingerprints
+from .removal.earlier_rows import EarlierModel
+from .removal.refit_policy import choose_refit_policy
+from .removal.removed_rows import drop_row_fingerprints
+from .removal.unlearning_status import UnlearningTracker
+from .reporting.consent_text import has_exact_unlearning
+from .reporting.summary import describe
 from .result_fetches import ResultFetches
-from .score_history import HISTORY_PART
-from .score_jobs import ScoreJobs
-from .score_tracker import ScoreTracker
-from .served_versions import ServedVersions
+from .scores.score_history import HISTORY_PART
+from .scores.score_jobs import ScoreJobs
+from .scores.score_tracker import ScoreTracker
+from .serving.contributor_wait import ContributorWait, WaitState
+from .serving.served_versions import ServedVersions
 from .sharing_state import SharingState
 from .state_factory import create_parts
-from .summary import describe
 from .task_faults import stops_on_fault
-from .unlearning_status import UnlearningTracker
 
 LOCAL_MODEL_AFTER_S: Final = 10.0
 """Seconds after which a device serves its local model while a secure task has no joint one. Fitting

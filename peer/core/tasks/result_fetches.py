@@ -25,9 +25,9 @@ from ..notifications import (
 from ..secagg.statistics import SecureStatistics
 from .local_rows import LocalRows
 from .owner_decision import OwnerDecision
-from .refit_policy import RefitPolicy
+from .removal.refit_policy import RefitPolicy
+from .removal.unlearning_status import UnlearningTracker
 from .sharing_state import SharingState
-from .unlearning_status import UnlearningTracker
 
 LISTEN_EVERY_S: Final = 30.0
 

@@ -24,8 +24,8 @@ from ..persisted_records import KeepTask, Saved
 from .known_task import KnownTask
 from .owner_decision import OwnerDecision
 from .participation import Participation
+from .reporting.summary import UnsupportedTaskOffer, check_size
 from .revisions import TaskLineage
-from .summary import UnsupportedTaskOffer, check_size
 
 MAX_STORED_TASKS = 768
 """Maximum number of task definitions, including closed and superseded ones. This limits a flood of

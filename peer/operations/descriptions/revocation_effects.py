@@ -14,7 +14,7 @@ from protocol.release_rule.statements import Offer
 
 from ...core.events import TaskId
 from ...core.node import Node
-from ...core.tasks.consent_text import has_exact_unlearning
+from ...core.tasks.reporting.consent_text import has_exact_unlearning
 from ...status.references import format_reference
 
 

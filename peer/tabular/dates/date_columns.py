@@ -11,7 +11,7 @@ import numpy as np
 from ...expressions.local_table import Floats
 from ...learning.errors import DataError
 from ..encoding.encoders import resolve_day_order, select_overrides
-from ..io.number_formats import NUMERIC_MISSING
+from ..io.cells.number_formats import NUMERIC_MISSING
 from ..io.table import Table, quote_cell
 from ..private_reading import create_date_detector
 from ..profiling.column_format_detector import CellExamples

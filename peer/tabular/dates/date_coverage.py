@@ -17,8 +17,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ...text.formatting import join_names
-from ..io.date_parsing import DAY_S
-from ..io.number_formats import NUMERIC_MISSING
+from ..io.cells.date_parsing import DAY_S
+from ..io.cells.number_formats import NUMERIC_MISSING
 from ..profiling.override_notes import offer_value
 
 Ints = NDArray[np.int64]

@@ -19,7 +19,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ...text.cell_text import unwrap_cell
-from ..io.date_parsing import (
+from ..io.cells.date_parsing import (
     DATE_ORDERS,
     DAY_FIRST,
     DAY_S,
@@ -34,8 +34,8 @@ from ..io.date_parsing import (
     parse_date_cells,
     parse_period,
 )
-from ..io.fast_numbers import count_cells, factorize
-from ..io.number_formats import NUMERIC_MISSING
+from ..io.cells.fast_numbers import count_cells, factorize
+from ..io.cells.number_formats import NUMERIC_MISSING
 from ..profiling.column_format_detector import MAX_INVALID_FRACTION, MIN_MEASUREMENTS, CellExamples
 from .date_coverage import DayCounts
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from ..io.date_parsing import DAY_FIRST, MONTH_FIRST, TIME_ONLY, YEAR_FIRST
+from ..io.cells.date_parsing import DAY_FIRST, MONTH_FIRST, TIME_ONLY, YEAR_FIRST
 from .date_formats import ORDER_KEY_SUFFIX, ORDER_NAMES, DateFormat, DateFormatDetector
 
 MAX_STRAY_DATES: Final = 2

@@ -18,7 +18,7 @@ import numpy as np
 
 from ...learning.errors import DataError
 from ...learning.stats.sufficient_statistics import Floats
-from ..io.fast_numbers import factorize
+from ..io.cells.fast_numbers import factorize
 
 ZONE_KEY_SUFFIX: Final = ": zone"
 """Suffix of the mapping key that declares a column's time zone, as in {"time: zone":

@@ -25,12 +25,12 @@ from ...learning.errors import DataError
 from ...text.cell_text import category_key
 from ...text.user_messages import add_hint
 from ..dates.date_formats import detect_date_format
-from ..io.fast_numbers import NumberCells
+from ..io.cells.fast_numbers import NumberCells
+from ..io.cells.number_formats import ColumnFormat
+from ..io.delimited.non_data_row_filter import IrregularLines
+from ..io.delimited.tokenizer import Block
 from ..io.growing_file_reader import ProgressCallback
-from ..io.non_data_row_filter import IrregularLines
-from ..io.number_formats import ColumnFormat
 from ..io.table import Table, quote_cell
-from ..io.tokenizer import Block
 from ..mapping.column_request import describe_invalid_definitions
 from ..mapping.mapped_table import MappedTable
 from .encoders import select_overrides

@@ -50,10 +50,10 @@ from ..dates.time_zones import (
     describe_offsets,
     parse_offsets,
 )
-from ..io.date_parsing import SERIAL
-from ..io.fast_numbers import count_cells, factorize
-from ..io.label_text import shorten_label
-from ..io.number_formats import NUMERIC_MISSING
+from ..io.cells.date_parsing import SERIAL
+from ..io.cells.fast_numbers import count_cells, factorize
+from ..io.cells.label_text import shorten_label
+from ..io.cells.number_formats import NUMERIC_MISSING
 from ..mapping.class_label_mapping import card_key, find_equal_number
 from ..profiling.number_conventions import FORMAT_KEY_SUFFIX, widen_to_pooled_ranges
 from ..profiling.number_format_inference import CellExamples

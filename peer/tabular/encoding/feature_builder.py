@@ -20,9 +20,9 @@ from ...learning.stats.sufficient_statistics import Floats
 from ...learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
 from ...text.cell_text import MISSING, parse_float
 from ...text.user_messages import join_messages
-from ..io.number_formats import NUMERIC_MISSING
+from ..io.cells.number_formats import NUMERIC_MISSING
+from ..io.delimited.tokenizer import Block
 from ..io.table import capitalize_first, quote_cell
-from ..io.tokenizer import Block
 from ..mapping.class_label_mapping import class_key
 from ..mapping.column_request import list_feature_columns
 from ..mapping.mapped_table import MappedTable, Recoder

@@ -19,9 +19,9 @@ from protocol.cards.tasks import Task
 from ...learning.encoded_dataset import MAX_VALUE
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import unwrap_cell
-from ..io.fast_numbers import factorize
-from ..io.number_formats import NUMERIC_MISSING, parse_formatted_number
-from ..io.tokenizer import Block
+from ..io.cells.fast_numbers import factorize
+from ..io.cells.number_formats import NUMERIC_MISSING, parse_formatted_number
+from ..io.delimited.tokenizer import Block
 from ..mapping.column_request import RequestedColumn
 from ..mapping.mapped_table import MappedTable, Recoder
 from ..profiling.missing_codes import CODES

@@ -16,10 +16,10 @@ from ...learning.encoded_dataset import MAX_VALUE
 from ...learning.errors import DataError
 from ...learning.measurement_units import convert_values
 from ...learning.unknown_labels import UnknownLabel
-from ..io.fast_numbers import count_cells, factorize
-from ..io.number_formats import NUMERIC_MISSING
+from ..io.cells.fast_numbers import count_cells, factorize
+from ..io.cells.number_formats import NUMERIC_MISSING
+from ..io.delimited.tokenizer import Block
 from ..io.table import capitalize_first, quote_cell
-from ..io.tokenizer import Block
 from ..mapping.class_label_mapping import LabelMapper
 from ..mapping.column_mapping import get_column_cells
 from ..mapping.mapped_table import MappedTable

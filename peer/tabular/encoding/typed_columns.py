@@ -21,7 +21,7 @@ from ...text.reading_doubt import ReadingDoubt
 from ..dates.date_columns import parse_dates
 from ..dates.date_doubts import BIRTH_NAME, find_century_doubts
 from ..dates.date_formats import LATEST_YEAR_KEY_SUFFIX
-from ..io.label_text import compute_digest_suffix
+from ..io.cells.label_text import compute_digest_suffix
 from ..io.table import quote_cell
 from ..mapping.column_request import request_study_column
 from ..mapping.mapped_table import MappedTable, Recoder

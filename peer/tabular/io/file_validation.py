@@ -17,9 +17,9 @@ from typing import Final
 
 from ...learning.errors import DataError, describe_os_error
 from ...text.user_messages import UserMessage
-from .conversion_to_csv import MAX_FILE_BYTES as MAX_FILE_BYTES
-from .conversion_to_csv import SIZE_ADVICE, ConvertedText
-from .file_formats import has_text_lines, load_converted
+from .formats.conversion_to_csv import MAX_FILE_BYTES as MAX_FILE_BYTES
+from .formats.conversion_to_csv import SIZE_ADVICE, ConvertedText
+from .formats.file_formats import has_text_lines, load_converted
 from .growing_file_reader import CHUNK_BYTES, open_prefix
 from .log_excerpts import TextSource
 from .source_spec import Source, SourceLike, stat_source

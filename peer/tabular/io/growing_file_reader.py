@@ -13,9 +13,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from .conversion_to_csv import ConvertedText
-from .file_formats import load_converted
 from .file_listing import list_entries
+from .formats.conversion_to_csv import ConvertedText
+from .formats.file_formats import load_converted
 from .source_spec import Source
 
 CHUNK_BYTES: Final = 1024 * 1024

@@ -7,11 +7,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from .delimited.non_data_row_filter import IrregularLines
+from .delimited.tokenizer import Block
 from .growing_file_reader import ProgressCallback
-from .non_data_row_filter import IrregularLines
 from .source_spec import Source
 from .text_table import Table
-from .tokenizer import Block
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from ...learning.errors import DataError
 
 # These modules import NumPy, which a command that only writes CSV should not wait for.
 if TYPE_CHECKING:
-    from .number_formats import ColumnFormat
+    from .cells.number_formats import ColumnFormat
     from .table import Table
 
 FORMULA = ("=", "+", "-", "@", "\t", "\r")
@@ -193,7 +193,7 @@ def _normalize_number(cell: str, form: ColumnFormat) -> str:
     """Rewrite a cell with a decimal point and without thousands separators. Return "" for text
     columns.
     """
-    from .number_formats import parse_formatted_number
+    from .cells.number_formats import parse_formatted_number
 
     if not form.is_number or form.is_code or (parsed := parse_formatted_number(cell)) is None:
         return ""
@@ -207,7 +207,7 @@ def infer_output_format(table: Table, *texts: str) -> OutputFormat:
 
     UTF-8 is used if the input's encoding cannot represent `texts`, the new strings to be written.
     """
-    from .number_formats import parse_formatted_number
+    from .cells.number_formats import parse_formatted_number
 
     if table.dialect is None or table.dialect.converted is not None:
         return OutputFormat(encoding="utf-8-sig", is_safe=True)

@@ -15,11 +15,11 @@ from ...learning.measurement_units import looks_like_unit
 from ...text.cell_text import MISSING
 from ...text.user_messages import suggest_options
 from ..dates.date_formats import DateFormatDetector
-from .conversion_to_csv import check_column_count
+from .delimited.non_data_row_filter import IrregularLines
+from .delimited.tokenizer import Block
+from .formats.conversion_to_csv import check_column_count
 from .growing_file_reader import ProgressCallback
-from .non_data_row_filter import IrregularLines
 from .text_table import BLOCK_ROWS, Table, capitalize_first, make_names_unique, quote_cell
-from .tokenizer import Block
 
 Row = tuple[int, Sequence[str]]
 """A line number and the cells of a row."""

@@ -20,13 +20,8 @@ from typing import Final
 
 from ...learning.errors import DataError, describe_os_error
 from ...text.user_messages import suggest_options
-from .cell_type_detection import COMMENT, fits_kinds
-from .conversion_to_csv import check_column_count
-from .file_concatenation import concatenate_files
-from .file_listing import list_entries
-from .file_validation import choose_encoding, validate_file
-from .growing_file_reader import has_unterminated_line, last_line_end
-from .header_detection import (
+from .cells.cell_type_detection import COMMENT, fits_kinds
+from .delimited.header_detection import (
     RARE_SEPARATORS,
     SEPARATORS,
     Header,
@@ -34,10 +29,16 @@ from .header_detection import (
     detect_header,
     detect_separator,
 )
+from .delimited.non_data_row_filter import INCOMPLETE, RowPattern
+from .delimited.tokenizer import Dialect, read_samples
+from .file_listing import list_entries
+from .file_validation import choose_encoding, validate_file
+from .folders.file_concatenation import concatenate_files
+from .formats.conversion_to_csv import check_column_count
+from .formats.sklearn_datasets import get_column_names
+from .growing_file_reader import has_unterminated_line, last_line_end
 from .memory_source import MemorySource
-from .non_data_row_filter import INCOMPLETE, RowPattern
 from .reshaping import carry_baseline, pivot_table
-from .sklearn_datasets import get_column_names
 from .source_spec import Source, SourceLike, split_names
 from .text_table import EmptyTable as EmptyTable
 from .text_table import MissingHeader as MissingHeader
@@ -45,7 +46,6 @@ from .text_table import Table as Table
 from .text_table import capitalize_first as capitalize_first
 from .text_table import make_names_unique
 from .text_table import quote_cell as quote_cell
-from .tokenizer import Dialect, read_samples
 
 SEP_DIRECTIVE: Final = re.compile(r"sep=(.)", re.IGNORECASE)
 """Excel's first-line directive that declares the delimiter."""

@@ -15,12 +15,12 @@ from ...learning.errors import DataError
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import remove_controls, unwrap_cell
 from ...text.user_messages import UserMessage
+from .cells.number_formats import ColumnFormat
+from .delimited.non_data_row_filter import IrregularLines
+from .delimited.tokenizer import Block, Dialect, iter_blocks
+from .formats.sklearn_datasets import iter_rows
 from .growing_file_reader import ProgressCallback
-from .non_data_row_filter import IrregularLines
-from .number_formats import ColumnFormat
-from .sklearn_datasets import iter_rows
 from .source_spec import TOO_FEW_ROWS, Source
-from .tokenizer import Block, Dialect, iter_blocks
 
 BLOCK_ROWS: Final = 1024
 """Rows per block for bundled datasets."""

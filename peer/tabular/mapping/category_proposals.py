@@ -34,7 +34,7 @@ from ...learning.errors import DataError
 from ...learning.local_statistics import layout
 from ...text.cell_text import MISSING, parse_float
 from ..encoding.encoders import select_overrides
-from ..io.label_text import find_spelling
+from ..io.cells.label_text import find_spelling
 from ..io.table import process_table
 from ..loader import prepare_table, read_rows_to_join
 from ..profiling.column_profile import MAX_INTEGER_CLASSES, category_sort_key

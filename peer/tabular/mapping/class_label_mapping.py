@@ -30,7 +30,7 @@ from ...text.cell_text import (
     parse_float,
 )
 from ...text.formatting import format_list
-from ..io.label_text import find_spelling, fold_label, shorten_label
+from ..io.cells.label_text import find_spelling, fold_label, shorten_label
 from ..io.text_table import Table, capitalize_first, quote_cell
 
 NO_CLASS: Final = -1

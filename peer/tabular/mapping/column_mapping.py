@@ -25,8 +25,8 @@ from ...learning.measurement_units import needs_unit_conversion, split_unit_suff
 from ...text.cell_text import parse_float
 from ...text.formatting import format_list
 from ...text.user_messages import UserMessage, add_hint, join_messages
+from ..io.delimited.tokenizer import Block
 from ..io.table import Table
-from ..io.tokenizer import Block
 from ..series.series_selection import map_first_series
 from .column_names import ABSENCE_COST, ABSENT, resolve_mapping
 from .column_request import ColumnRequest, RequestedColumn, request_task_columns

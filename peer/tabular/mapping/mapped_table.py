@@ -25,9 +25,9 @@ from ..dates.date_doubts import describe_day_order
 from ..dates.date_formats import DateFormat, DateFormatDetector
 from ..dates.new_dates import NewDateDetector
 from ..encoding.encoders import resolve_day_order, select_overrides
+from ..io.delimited.tokenizer import Block
 from ..io.growing_file_reader import ProgressCallback
 from ..io.table import Table, capitalize_first, quote_cell
-from ..io.tokenizer import Block
 from ..private_reading import check_private_table, create_date_detector, fix_private_date_format
 from ..profiling.column_format_detector import BOOLEANS
 from ..profiling.number_conventions import learn_convention

@@ -14,9 +14,9 @@ from ...learning.measurement_units import looks_like_unit, lookup_unit
 from ...text.cell_text import MISSING, unwrap_cell
 from ...text.formatting import plural
 from ...text.user_messages import UserMessage
-from ..io.durations import is_ambiguous_duration, parse_duration
-from ..io.fast_numbers import NumberCells, count_cells, parse_plain_numbers
-from ..io.number_formats import (
+from ..io.cells.durations import is_ambiguous_duration, parse_duration
+from ..io.cells.fast_numbers import NumberCells, count_cells, parse_plain_numbers
+from ..io.cells.number_formats import (
     AMBIGUOUS,
     CODE,
     FLAGS,

@@ -22,12 +22,12 @@ from ...text.cell_text import MISSING, parse_float, unwrap_cell
 from ...text.user_messages import UserMessage
 from ..dates.date_coverage import Placeholders
 from ..dates.date_formats import TIME_NAME, DateFormat, DateFormatDetector
-from ..io.cell_type_detection import SUMMARY_LABEL, TOTAL_LABEL
-from ..io.durations import DURATION_NAME
-from ..io.fast_numbers import count_cells
-from ..io.number_formats import ColumnFormat
+from ..io.cells.cell_type_detection import SUMMARY_LABEL, TOTAL_LABEL
+from ..io.cells.durations import DURATION_NAME
+from ..io.cells.fast_numbers import count_cells
+from ..io.cells.number_formats import ColumnFormat
+from ..io.delimited.tokenizer import Block
 from ..io.table import Table, quote_cell
-from ..io.tokenizer import Block
 from ..mapping.class_label_mapping import class_key
 from .column_format_detector import MAX_INVALID_FRACTION
 from .column_types import (

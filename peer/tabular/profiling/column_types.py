@@ -16,7 +16,7 @@ from protocol.model_registry import ModelKind
 from protocol.wire import Text, WireError
 
 from ...text.cell_text import remove_controls
-from ..io.label_text import shorten_label
+from ..io.cells.label_text import shorten_label
 from ..mapping.class_label_mapping import card_key
 
 NUMBER: Final = "number"

@@ -13,7 +13,7 @@ from ...text.cell_text import parse_float
 from ..dates.date_coverage import describe_placeholders
 from ..dates.date_doubts import describe_day_order
 from ..dates.date_formats import DateFormat
-from ..io.date_parsing import DAY_S, SERIALS, UNIX_TIME, parse_date_cells
+from ..io.cells.date_parsing import DAY_S, SERIALS, UNIX_TIME, parse_date_cells
 from .column_profile import MAP_COMMAND, MAX_LISTED, ColumnProfiler
 from .column_types import CATEGORICAL_TYPES, DATE, DURATION, IDENTIFIER_NAME, NUMBER
 from .missing_codes import CODES, MIN_SPIKE

@@ -27,13 +27,13 @@ from ...text.cell_text import find_similar_name, remove_controls
 from ...text.user_messages import UserMessage, add_hint
 from ..dates.date_coverage import explain_uncovered_cycles
 from ..encoding.derived_table import derive_table
+from ..io.cells.label_text import fold_label
+from ..io.cells.number_formats import ColumnFormat
+from ..io.delimited.tokenizer import Block
 from ..io.file_validation import source_label
 from ..io.growing_file_reader import ProgressCallback
-from ..io.label_text import fold_label
-from ..io.number_formats import ColumnFormat
 from ..io.source_spec import SourceLike
 from ..io.table import Table, process_table, quote_cell
-from ..io.tokenizer import Block
 from ..mapping.class_label_mapping import card_key, class_key
 from ..mapping.column_names import UNIT_KEY_SUFFIX
 from ..mapping.column_request import ColumnRequest, MapCommand, request_study_column

@@ -19,7 +19,7 @@ from ...learning.encoded_dataset import InputConventions, NumberConvention
 from ...learning.fitted_models import Model
 from ...learning.learned_ranges import estimate_pooled_ranges
 from ...learning.stats.sufficient_statistics import Floats
-from ..io.fast_numbers import NumberCells
+from ..io.cells.fast_numbers import NumberCells
 from ..mapping.column_names import UNIT_KEY_SUFFIX
 from .missing_codes import CODES, FAR_DISTANCE, SENTINELS
 

@@ -16,12 +16,12 @@ from ...learning.measurement_units import looks_like_unit, split_unit_suffix, un
 from ...text.cell_text import parse_float
 from ...text.user_messages import get_options
 from ..encoding.model_facts import parse_model_facts
+from ..io.cells.number_formats import ColumnFormat
+from ..io.delimited.non_data_row_filter import TOTALS, IrregularLines
+from ..io.delimited.tokenizer import Block
 from ..io.growing_file_reader import ProgressCallback
-from ..io.non_data_row_filter import TOTALS, IrregularLines
-from ..io.number_formats import ColumnFormat
 from ..io.reshaping import UNIT_COLUMN
 from ..io.table import Table
-from ..io.tokenizer import Block
 from ..mapping.column_names import LEGACY_KEY
 from .column_format_detector import CellExamples as CellExamples
 from .column_format_detector import FileConventions, FormatDetector

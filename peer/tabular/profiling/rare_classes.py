@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from ...text.formatting import format_list, plural
-from ..io.label_text import fold_label
+from ..io.cells.label_text import fold_label
 from ..mapping.class_label_mapping import class_key
 from .column_types import MIN_CATEGORY_ROWS
 

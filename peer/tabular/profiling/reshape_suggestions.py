@@ -12,8 +12,8 @@ from typing import Final
 import numpy as np
 
 from ...text.user_messages import add_hint
+from ..io.delimited.tokenizer import Block
 from ..io.reshaping import UNIT_COLUMN, find_baseline_columns
-from ..io.tokenizer import Block
 from .column_profile import ColumnProfiler
 from .column_types import DATE, IDENTIFIER_NAME, NUMBER
 

@@ -13,8 +13,8 @@ from ...text.cell_text import parse_float
 from ..dates.date_formats import TIME_NAME, DateFormat, DateFormatDetector, detect_date_format
 from ..dates.split_timestamps import CLOCK_FORMAT, SAMPLE_ROWS, list_clock_columns
 from ..dates.time_zones import parse_offsets
+from ..io.delimited.tokenizer import Block
 from ..io.table import Table
-from ..io.tokenizer import Block
 from .readings import EPOCH
 from .wrong_clocks import MAX_DISORDER
 

@@ -24,12 +24,12 @@ from protocol.cards.tasks import Task
 from ...learning.errors import DataError
 from ..dates.date_formats import DateFormat
 from ..dates.split_timestamps import find_date_column
-from ..io.file_formats import has_text_lines
+from ..io.cells.number_formats import ColumnFormat
+from ..io.delimited.non_data_row_filter import IrregularLines
 from ..io.file_listing import list_files
+from ..io.formats.file_formats import has_text_lines
 from ..io.log_excerpts import TextSource, read_excerpt
 from ..io.memory_source import MemorySource
-from ..io.non_data_row_filter import IrregularLines
-from ..io.number_formats import ColumnFormat
 from ..io.source_spec import Source
 from ..io.table import Table, read_table
 from ..loader import prepare_table

@@ -26,10 +26,10 @@ from ...learning.forecasting.cadence import (
 from ...learning.forecasting.series import Integers, measure_interval
 from ...text.cell_text import parse_float
 from ..encoding.missing_inputs import MissingInputs
-from ..io.number_formats import NUMERIC_MISSING
+from ..io.cells.number_formats import NUMERIC_MISSING
+from ..io.delimited.tokenizer import Block
 from ..io.reshaping import FilledRows
 from ..io.table import Table
-from ..io.tokenizer import Block
 from ..loader import PredictionInput
 from ..mapping.column_names import resolve_mapping
 from .log_clock import LogClock, convert_to_unix_time, find_clock, list_counters

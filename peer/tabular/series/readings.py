@@ -40,8 +40,8 @@ from ..dates.split_timestamps import (
 )
 from ..dates.time_zones import load_zone, parse_offsets
 from ..encoding.encoders import DAYS_TO_2000, YEAR_DAYS
-from ..io.file_concatenation import LINES_PER_FILE
 from ..io.file_validation import source_label
+from ..io.folders.file_concatenation import LINES_PER_FILE
 from ..io.growing_file_reader import ProgressCallback
 from ..io.source_spec import SourceLike
 from ..io.table import Table

@@ -19,10 +19,10 @@ from ...learning.errors import DataError
 from ...learning.forecasting.series import Integers
 from ...learning.models.forecast import get_settings
 from ...learning.stats.sufficient_statistics import Floats
-from ..io.label_text import shorten_label
+from ..io.cells.label_text import shorten_label
+from ..io.delimited.tokenizer import Block
 from ..io.source_spec import SourceLike
 from ..io.table import Table
-from ..io.tokenizer import Block
 from ..mapping.unit_conversion import written_unit
 from ..profiling.number_format_inference import MIXED_UNITS
 from .mixed_series import SeriesChecker

@@ -28,7 +28,7 @@ from ...media.encoder_files import DEFAULT_ENCODERS
 from ...media.examples import detect_medium
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
-from ...tabular.io.label_text import find_spelling
+from ...tabular.io.cells.label_text import find_spelling
 from ...tabular.profiling.rare_classes import ClassChoice, list_class_choices
 from ...text.cell_text import MISSING
 from ...text.errors import ControlError, Exit

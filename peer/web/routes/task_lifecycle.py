@@ -21,11 +21,11 @@ from protocol.stored_statistics import MAX_CONTRIBUTORS
 from protocol.wire import WireError
 
 from ...core.events import AddTask, TaskId
-from ...core.tasks.contributor_wait import changes_only_description
 from ...core.tasks.lifecycle import TaskLifecycle
 from ...core.tasks.owner_decision import OwnerDecision
 from ...core.tasks.participation import Participation
-from ...core.tasks.summary import check_size, describe
+from ...core.tasks.reporting.summary import check_size, describe
+from ...core.tasks.serving.contributor_wait import changes_only_description
 from ...daemon.process_lifecycle import Daemon
 from ...drafting.network_view import Member, is_abandoned_by
 from ...drafting.planning import warn_of_lacking_members

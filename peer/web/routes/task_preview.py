@@ -20,7 +20,7 @@ from protocol.studies.queries import MAX_DEFINITIONS
 from ...consent.disclosures import describe_update_policies
 from ...consent.short_forms import ShortForm, build_task_form
 from ...consent.task_disclosures import derive_task_record
-from ...core.tasks.consent_text import describe_removal, fit_to_members, list_published
+from ...core.tasks.reporting.consent_text import describe_removal, fit_to_members, list_published
 from ...drafting.builder import Draft, build_task
 from ...drafting.model_choice import ModelQuestion, build_question, draft_network
 from ...drafting.network_view import NetworkView

@@ -12,7 +12,7 @@ import asyncio
 from starlette.requests import Request
 from starlette.routing import Route
 
-from ...core.tasks.class_coverage import ClassSummary
+from ...core.tasks.reporting.class_coverage import ClassSummary
 from ...feeds.media_sources import list_source
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel

@@ -21,9 +21,9 @@ from ...learning.secagg.table_cell_hashes import (
     SourceRows,
     hash_numbers,
 )
-from ...tabular.io.fast_numbers import factorize, parse_plain_numbers
+from ...tabular.io.cells.fast_numbers import factorize, parse_plain_numbers
+from ...tabular.io.delimited.tokenizer import Block
 from ...tabular.io.table import Table, process_table
-from ...tabular.io.tokenizer import Block
 from ...tabular.mapping.column_names import match_ignoring_case
 from ...text.cell_text import parse_float
 

@@ -7,7 +7,7 @@ import pytest
 from peer.consent.grants import Grant, PublishTarget
 from peer.consent.signed_grant import SignedGrant
 from peer.core.persisted_records import KeepGrant, KeepTask
-from peer.core.tasks.summary import describe
+from peer.core.tasks.reporting.summary import describe
 from peer.home.config import Config, Home, PeerTable, save_config
 from peer.home.mqtt_settings import BrokerSettings, save_brokers
 from peer.home.store import Store

@@ -7,7 +7,7 @@ import pytest
 from peer.cli.consent.grant_display import format_fields
 from peer.cli.tasks.display import format_custom_card, name_requester
 from peer.client.responses import view_response
-from peer.core.tasks.consent_text import FADING_NOTE, fit_to_members
+from peer.core.tasks.reporting.consent_text import FADING_NOTE, fit_to_members
 from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.terminal.short_form import format_columns
 

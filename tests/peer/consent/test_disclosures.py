@@ -11,8 +11,8 @@ import pytest
 from peer.consent.disclosures import TRUST_WARNING
 from peer.consent.short_forms import MAX_WORDS
 from peer.core.custom_models.training_run import CustomRun
-from peer.core.tasks import summary
 from peer.core.tasks.owner_decision import OwnerDecision
+from peer.core.tasks.reporting import summary
 from peer.drafting.feature_matrix import list_modes
 from peer.expressions.task_definitions import parse_definitions
 from peer.privacy.device_level import compute_epsilon

@@ -23,7 +23,7 @@ from peer.core.release_rule.exposure_text import (
     count_smallest_group,
     describe_correction,
 )
-from peer.core.tasks import consent_text, summary
+from peer.core.tasks.reporting import consent_text, summary
 from peer.core.vertical import task_summary
 from peer.core.vertical.stored_state import TableSettings, VerticalTask
 from peer.expressions.task_definitions import parse_definitions

@@ -16,7 +16,7 @@ from peer.client.models import find_published_result
 from peer.consent.grants import DAY_MIN, DeviceConditions, Grant
 from peer.core import events as ev
 from peer.core.node import utc_minute
-from peer.core.tasks.consent_text import describe_absence
+from peer.core.tasks.reporting.consent_text import describe_absence
 from peer.learning.encoded_dataset import Rows
 from peer.learning.forecasting.series import Series
 from peer.learning.models import LEARNERS, fit

@@ -21,7 +21,8 @@ from peer.core.jobs import JobFailed
 from peer.daemon.data_watcher import DataFileWatcher
 from peer.daemon.forecast_cache import ForecastCache, ForecastInputs
 from peer.learning.errors import DataError
-from peer.tabular.io import conversion_to_csv, file_validation
+from peer.tabular.io import file_validation
+from peer.tabular.io.formats import conversion_to_csv
 from peer.tabular.series import recent_readings
 from peer.tabular.series.forecast_proposal import build_columns
 from peer.tabular.series.readings import read_readings

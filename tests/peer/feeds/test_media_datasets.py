@@ -4,7 +4,7 @@ import pytest
 
 from peer.feeds.media_datasets import create_embedding
 from peer.media import encoder_files
-from peer.tabular.io.label_text import fold_separators
+from peer.tabular.io.cells.label_text import fold_separators
 from peer.tabular.loader import read_rows
 from peer.tabular.mapping.category_proposals import find_proposal
 from protocol.cards.task_drafts import draft_task

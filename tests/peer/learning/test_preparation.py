@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from sklearn.impute import SimpleImputer
 from sklearn.preprocessing import MinMaxScaler, OneHotEncoder
 
-from peer.core.tasks.consent_text import (
+from peer.core.tasks.reporting.consent_text import (
     describe_disclosure,
     describe_withdrawal,
     disclosure_summary,

@@ -12,7 +12,7 @@ from peer.analytics.queries.query_execution import PRIVATE
 from peer.analytics.queries.request_schemas import QuestionRequest, StudyOptions
 from peer.cli.datasets.row_preview import draft_from_card, format_row_preview
 from peer.client.responses import view_response
-from peer.core.tasks.summary import describe
+from peer.core.tasks.reporting.summary import describe
 from peer.drafting.builder import build_task
 from peer.drafting.network_view import Member, NetworkView
 from peer.drafting.options import Clusters, TaskOptions

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from peer.reports.style import COLOURS, SHEET
-from scenarios.report import CURVE_COLORS
+from scenarios.reporting.report import CURVE_COLORS
 
 LIGHT, DARK = (
     dict(re.findall(r"--(\w+): (#[0-9a-f]{3,6});", part)) for part in COLOURS.split("@media")

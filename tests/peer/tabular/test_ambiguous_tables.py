@@ -8,7 +8,7 @@ import pytest
 from peer.tabular.dates.date_formats import DateFormat, DateFormatDetector
 from peer.tabular.dates.time_zones import add_time_zones
 from peer.tabular.encoding.encoders import add_conventions
-from peer.tabular.io.number_formats import parse_formatted_number
+from peer.tabular.io.cells.number_formats import parse_formatted_number
 from peer.tabular.loader import read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.tabular.profiling.dataset_profile import profile_source

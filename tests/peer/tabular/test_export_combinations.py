@@ -15,7 +15,7 @@ import numpy as np
 import pytest
 
 from peer.learning.errors import DataError
-from peer.tabular.io import tokenizer
+from peer.tabular.io.delimited import tokenizer
 from peer.tabular.loader import read_rows
 from peer.tabular.profiling.dataset_profile import profile_source
 from protocol.cards.tasks import Column

@@ -13,7 +13,7 @@ from peer.tabular.loader import read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns, make_one_hot_columns
 from protocol.cards.tasks import Column
 
-from .io.test_workbooks import write_workbook
+from .io.formats.test_workbooks import write_workbook
 
 WARDS = ["Chirurgie", "Innere", "Pädiatrie"]
 NAMES = ["age", "cost", "ward", "booked", "reminder", "late"]

@@ -22,7 +22,7 @@ FEATURE_MODULES = (
     "peer.drafting.options",
     "peer.learning.forecasting.outlook",
     "peer.reports",
-    "peer.tabular.io.file_formats",
+    "peer.tabular.io.formats.file_formats",
     "peer.web.openapi",
     "peer.web.routes.datasets",
     "peer.web.routes.studies",

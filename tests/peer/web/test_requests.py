@@ -10,7 +10,7 @@ import pytest
 
 from peer.cli.datasets.row_preview import draft_from_card
 from peer.client.responses import view_response
-from peer.core.tasks.summary import describe
+from peer.core.tasks.reporting.summary import describe
 from peer.schemas.requests import Acceptance, Departure, NewTask, parse_body
 from peer.schemas.responses import Task as TaskResponse
 from peer.schemas.responses import Thresholds

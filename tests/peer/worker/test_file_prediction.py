@@ -6,7 +6,7 @@ import pytest
 from peer.client.file_replacement import open_replacement
 from peer.client.file_scores import predict_labelled_file
 from peer.learning.errors import DataError
-from peer.tabular.io import tokenizer
+from peer.tabular.io.delimited import tokenizer
 from peer.tabular.io.output_format import write_table
 from peer.tabular.io.table import read_table
 from peer.tabular.loader import read_rows

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 import chinwag
+from scenarios.experiments.user_code import check_functions, list_files
 from scenarios.scenario import BUILTIN_DIRECTORY, expand_cells, load
-from scenarios.user_code import check_functions, list_files
 
 LIBRARY = BUILTIN_DIRECTORY / "algorithms"
 STAR = {"topology": [(0, leaf) for leaf in range(1, 6)]}

@@ -16,7 +16,7 @@ import pytest
 
 from peer.core.persisted_records import HoldState, KeepResult, Prepare, Saved
 from peer.learning.local_statistics import compute_statistics
-from scenarios.results import HOLDS, NOT_OBSERVED
+from scenarios.reporting.results import HOLDS, NOT_OBSERVED
 from scenarios.sim.simulator import PeerPlan, Simulation, World
 from scenarios.soak import generate_rows
 from scenarios.testbed import invariants

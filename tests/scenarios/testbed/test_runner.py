@@ -9,7 +9,8 @@ from unittest.mock import MagicMock, Mock, call
 import pytest
 
 from peer.text.errors import ControlError
-from scenarios import results, runner
+from scenarios import runner
+from scenarios.reporting import results
 from scenarios.scenario import build_world, expand_cells, parse
 from scenarios.sim.inputs_and_results import Fault
 from scenarios.sim.invariants import GOSSIP_INVARIANTS

@@ -13,7 +13,7 @@ from enum import Enum
 import numpy as np
 
 from peer.core import events as ev
-from peer.core.tasks.model_history import can_keep_models
+from peer.core.tasks.serving.model_history import can_keep_models
 from protocol.cards.task_notices import NOTICES
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 

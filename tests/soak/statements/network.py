@@ -11,7 +11,7 @@ from peer.client.models import find_served_result
 from peer.client.responses import view_response
 from peer.client.task_lookup import _list_saved_revisions
 from peer.core import events as ev
-from peer.core.tasks.serving_revision import find_serving_revision
+from peer.core.tasks.serving.serving_revision import find_serving_revision
 from peer.drafting.revision import Revision
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import fit

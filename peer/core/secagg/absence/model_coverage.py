@@ -12,7 +12,7 @@ from protocol.secagg.groups import is_in_group
 from ....status.task_records import Contributor, Coverage
 from ....text.formatting import format_duration, join_names
 from ...tasks.participation import Participation
-from ...tasks.status_fields import TaskStatus
+from ...tasks.reporting.status_fields import TaskStatus
 from ..statistics import SecureStatistics
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from protocol.secagg.group_run_messages import CALLING, FORMING, RUNNING, shorte
 from ....status.task_records import Contributor, Coverage
 from ....status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ....text.formatting import join_names
-from ...tasks.status_fields import TaskStatus
+from ...tasks.reporting.status_fields import TaskStatus
 
 if TYPE_CHECKING:
     from ...protocol_extension import NodeContext

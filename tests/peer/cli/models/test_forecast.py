@@ -25,7 +25,7 @@ from protocol.cards.task_drafts import NO_TARGET, draft_task
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import StudyCard
-from scenarios.synthetic_readings import generate_load
+from scenarios.sources.synthetic_readings import generate_load
 
 from .test_predict import table
 

@@ -32,7 +32,7 @@ from protocol.cards.tasks import Column, Target, Task, Thresholds
 from protocol.model_registry import KINDS
 from protocol.signed_envelopes import card_id, sign_card
 
-from ...tabular.io.test_workbooks import write_workbook
+from ...tabular.io.formats.test_workbooks import write_workbook
 
 Run = Callable[..., Any]
 

@@ -28,7 +28,7 @@ from peer.home.config import Home, load_identity
 from peer.home.served_files import ServedFile
 from peer.home.store import Store
 from peer.learning.local_statistics import compute_statistics
-from peer.tabular.io import tokenizer
+from peer.tabular.io.delimited import tokenizer
 from peer.tabular.loader import read_rows
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.worker.served_answers import answer_query

@@ -5,7 +5,7 @@ import pytest
 from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.gossip.statistics_forwarding import PAUSED_NAMESPACE
-from peer.core.tasks.withdrawal import RESTORED_BY_RESUME
+from peer.core.tasks.removal.withdrawal import RESTORED_BY_RESUME
 from tests.soak.statements.network import ADDED_GROUP, DELETED_GROUP
 from tests.soak.statements.setups import command, converge, list_known
 

@@ -6,7 +6,7 @@ from peer.client.task_lookup import _list_saved_revisions
 from peer.core import events as ev
 from peer.core.release_rule.open_revisions import OpenRevisionGuard
 from peer.core.tasks.lifecycle import TaskLifecycle
-from peer.core.tasks.serving_revision import find_serving_revision, list_live_revisions
+from peer.core.tasks.serving.serving_revision import find_serving_revision, list_live_revisions
 from peer.drafting.revision import Revision
 from protocol.signed_envelopes import card_id, sign_card
 from scenarios.upkeep.secagg_test_network import INITIAL_ROWS, Consortium

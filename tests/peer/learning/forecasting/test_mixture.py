@@ -11,7 +11,7 @@ from peer.learning.forecasting.outlook import OutlookCache, compute_outlook
 from peer.learning.forecasting.regression import FleetModel, solve_model, sum_products
 from peer.learning.forecasting.series import Series
 from protocol.cards.forecasts import DAY_S, HOUR_S, Forecast
-from scenarios.synthetic_readings import generate_load
+from scenarios.sources.synthetic_readings import generate_load
 
 HOURLY = Forecast(HOUR_S, 24, is_mixed=True)
 MONDAY_S = 4 * DAY_S

@@ -8,7 +8,7 @@ from peer.learning.forecasting.outlook import compute_outlook
 from peer.learning.forecasting.regression import FleetModel
 from peer.learning.forecasting.series import Series
 from protocol.cards.forecasts import DAY_S, Forecast
-from scenarios.synthetic_readings import generate_load
+from scenarios.sources.synthetic_readings import generate_load
 from tests.peer.learning.forecasting.test_regression import HOURLY, fit_fleet, make_series
 
 LEADS = np.arange(1, 25)

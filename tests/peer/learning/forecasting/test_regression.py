@@ -23,7 +23,7 @@ from peer.learning.forecasting.regression import (
 from peer.learning.forecasting.resampling import resample_readings
 from peer.learning.forecasting.series import Series
 from protocol.cards.forecasts import DAY_S, HOUR_S, Forecast
-from scenarios.synthetic_readings import generate_load
+from scenarios.sources.synthetic_readings import generate_load
 
 HOURLY = Forecast(HOUR_S, 24)
 DAILY = Forecast(DAY_S, 7)

@@ -6,7 +6,7 @@ from sklearn.discriminant_analysis import LinearDiscriminantAnalysis
 from sklearn.metrics import brier_score_loss, roc_auc_score
 
 from peer.analytics.validation_report import format_table, read_report
-from peer.core.tasks.consent_text import describe_disclosure
+from peer.core.tasks.reporting.consent_text import describe_disclosure
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics, validate
 from peer.learning.models.base import CohortInfo

@@ -6,7 +6,7 @@ from random import Random
 import numpy as np
 import pytest
 
-from peer.core.tasks.consent_text import describe_disclosure
+from peer.core.tasks.reporting.consent_text import describe_disclosure
 from peer.learning.differential_privacy.training import train_privately
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError

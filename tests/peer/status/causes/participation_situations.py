@@ -17,7 +17,7 @@ from tests.peer.core.gossip.clustered_network import enter_beside_sleeper
 from tests.peer.core.gossip.test_earlier_model import add_class_beside_sleeper
 from tests.peer.core.release_rule.test_lifecycle import start
 from tests.peer.core.secagg import test_absent_devices as fleet
-from tests.peer.core.tasks import test_removal_wait as removal
+from tests.peer.core.tasks.removal import test_removal_wait as removal
 from tests.peer.core.test_removal_rule import draft
 from tests.peer.status.causes.situation_registry import (
     produces,

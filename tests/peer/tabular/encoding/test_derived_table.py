@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from sklearn.discriminant_analysis import LinearDiscriminantAnalysis
 
 from peer.consent.standing_consent import StandingTerms, find_excess
-from peer.core.tasks.summary import describe
+from peer.core.tasks.reporting.summary import describe
 from peer.drafting.builder import build_task
 from peer.drafting.network_view import Member, NetworkView
 from peer.drafting.options import DraftError, TaskOptions

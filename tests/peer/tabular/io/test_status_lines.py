@@ -3,8 +3,8 @@
 import pytest
 
 from peer.learning.errors import DataError
-from peer.tabular.io.added_cells import RecentRows
-from peer.tabular.io.non_data_row_filter import IrregularLines
+from peer.tabular.io.delimited.added_cells import RecentRows
+from peer.tabular.io.delimited.non_data_row_filter import IrregularLines
 from peer.tabular.io.table import read_table
 
 STATUS_LINES = ["Sensor not found", "Sensor 2 not found", "Error 42", "No answer, trying again"]

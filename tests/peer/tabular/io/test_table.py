@@ -17,9 +17,10 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from peer.learning.errors import DataError
-from peer.tabular.io import fast_numbers, tokenizer
-from peer.tabular.io.fast_numbers import parse_plain_numbers
-from peer.tabular.io.number_formats import parse_floats
+from peer.tabular.io.cells import fast_numbers
+from peer.tabular.io.cells.fast_numbers import parse_plain_numbers
+from peer.tabular.io.cells.number_formats import parse_floats
+from peer.tabular.io.delimited import tokenizer
 from peer.tabular.io.table import read_table
 
 

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from peer.learning.errors import DataError
-from peer.tabular.io.non_data_row_filter import IrregularLines
+from peer.tabular.io.delimited.non_data_row_filter import IrregularLines
 from peer.tabular.io.table import read_table
 from peer.tabular.io.text_encodings import UTF_8, guess_encoding, sample_cells
 

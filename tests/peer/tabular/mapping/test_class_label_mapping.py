@@ -8,7 +8,7 @@ import pytest
 
 from peer.cli.datasets.options import parse_mapping
 from peer.client.responses import view_response
-from peer.core.tasks.summary import describe
+from peer.core.tasks.reporting.summary import describe
 from peer.learning.embeddings import Embedding
 from peer.learning.errors import DataError
 from peer.tabular.loader import read_rows

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from peer.learning.errors import DataError
-from peer.tabular.io import tokenizer
+from peer.tabular.io.delimited import tokenizer
 from peer.tabular.loader import read_rows
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
 from peer.tabular.profiling.missing_codes import MissingCodeDetector

@@ -11,9 +11,9 @@ import pytest
 
 from peer.cli.datasets.options import parse_mapping
 from peer.client.responses import view_response
-from peer.core.tasks.summary import describe
+from peer.core.tasks.reporting.summary import describe
 from peer.learning.errors import DataError
-from peer.tabular.io.number_formats import parse_formatted_number
+from peer.tabular.io.cells.number_formats import parse_formatted_number
 from peer.tabular.io.table import read_table
 from peer.tabular.loader import read_rows
 from peer.tabular.profiling.dataset_profile import profile_source

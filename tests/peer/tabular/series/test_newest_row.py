@@ -5,8 +5,8 @@ from datetime import UTC, datetime, timedelta
 import numpy as np
 import pytest
 
+from peer.tabular.io.delimited.tokenizer import Block
 from peer.tabular.io.table import read_table
-from peer.tabular.io.tokenizer import Block
 from peer.tabular.loader import PredictionInput, open_to_predict
 from peer.tabular.series.newest_row import (
     MIN_REPEATS,

@@ -1,0 +1,1 @@
+"""Parsers of single cells: numbers, dates, durations and labels."""

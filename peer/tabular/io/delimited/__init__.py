@@ -1,0 +1,1 @@
+"""The reader of delimited text: its dialect, header, records and damaged lines."""

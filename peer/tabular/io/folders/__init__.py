@@ -1,0 +1,1 @@
+"""Tables that consist of several files, which may repeat or overlap each other."""

@@ -1,0 +1,278 @@
+"""Concatenation of the files in a folder or glob pattern, such as daily logs. Columns are matched
+by name.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from ....learning.errors import DataError, describe_os_error
+from ....learning.measurement_units import needs_unit_conversion
+from ....text.formatting import format_list
+from ..delimited.non_data_row_filter import IrregularLines
+from ..delimited.tokenizer import Block
+from ..file_listing import FileListing, measure_text_size
+from ..formats.conversion_to_csv import check_column_count, check_text_size
+from ..growing_file_reader import ProgressCallback
+from ..source_spec import Source
+from ..text_table import EmptyTable, Table
+from .overlapping_files import Overlap, find_overlaps
+from .repeated_files import Repetition, find_repetitions
+
+MAX_FILES: Final = 5000
+"""Maximum number of files in one source: more than ten years of daily files."""
+
+LINES_PER_FILE: Final = 1 << 32
+"""A row's location is its file's index times this constant, plus its line number."""
+
+MAX_NOTES: Final = 6
+"""Maximum number of notes passed on from the individual files."""
+
+MAX_NAMED: Final = 5
+"""Maximum number of files that one note names."""
+
+CONFLICT_NAME: Final = re.compile(r"sync-conflict|conflicted copy|_conflict-", re.IGNORECASE)
+"""Pattern for the names that Syncthing, Dropbox, Nextcloud and ownCloud give to the second version
+of a file.
+"""
+
+SELECT_HINT: Final = (
+    "select the files that belong together with a quoted pattern, such as 'logs/2026-*.csv'"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _ConcatenatedRows:
+    tables: Sequence[Table]
+    names: Sequence[str]
+    overlaps: Sequence[Overlap]
+
+    def blocks(
+        self, on_progress: ProgressCallback | None, irregular: IrregularLines
+    ) -> Iterator[Block]:
+        for index, table in enumerate(self.tables):
+            repeated = {line for each in self.overlaps if each.copy is table for line in each.lines}
+            for block in table.blocks(None, irregular):
+                if repeated:
+                    block = block.select([line not in repeated for line in block.lines])
+                if not block.lines:
+                    continue
+                columns = dict(zip(table.names, block.columns, strict=True))
+                empty = ("",) * len(block.lines)
+                yield Block(
+                    [index * LINES_PER_FILE + line for line in block.lines],
+                    tuple(columns.get(name, empty) for name in self.names),
+                )
+            if on_progress is not None:
+                on_progress((index + 1) / len(self.tables))
+
+    def describe_line(self, line: int) -> str:
+        return self.tables[line // LINES_PER_FILE].describe_line(line % LINES_PER_FILE)
+
+
+def concatenate_files(
+    source: Source, listing: FileListing, read: Callable[[Source, bool], Table], *, is_growing: bool
+) -> Table:
+    """Combine the rows of several data files into one table, matching columns by name. `read` opens
+    each file.
+
+    The table's notes account for every entry of the listing, as read, skipped or repeated. Raises
+    DataError if no file has rows, or if their columns or number formats are incompatible.
+    """
+    if source.newest_bytes is not None:
+        listing = replace(listing, files=_select_newest(listing.files, source.newest_bytes))
+    opened = list(_open_files(source, listing.files, read, is_growing=is_growing))
+    if not opened:
+        skipped = "".join(f" {note}" for note in _describe_skipped(listing, opened))
+        raise DataError(
+            f"There is no file with rows in the folder or pattern {source.location}.{skipped}",
+            _advise_on_folder(source, listing),
+        )
+    try:
+        repetitions = find_repetitions(opened)
+        copies = [repetition.copy.source for repetition in repetitions if repetition.is_complete]
+        tables = [table for table in opened if table.source not in copies]
+        overlaps = find_overlaps(tables, repetitions) if len(tables) > 1 else []
+    except OSError as error:
+        raise DataError(
+            f"{error.filename or 'A file'} cannot be read: {describe_os_error(error)}."
+        ) from None
+    copies += [overlap.copy.source for overlap in overlaps]
+    _check_compatible(tables)
+    names = tuple(dict.fromkeys(name for table in tables for name in table.names))
+    check_column_count(source.label, len(names))
+    notes = [
+        f"Files read: {len(tables):,}, from {tables[0].source.label} to {tables[-1].source.label}."
+    ]
+    notes += _describe_skipped(listing, opened)
+    notes += _describe_repetitions(repetitions, overlaps, tables)
+    if partial := [name for name in names if any(name not in table.names for table in tables)]:
+        notes.append(f"Some files lack {', '.join(partial[:12])}; those cells count as missing.")
+    notes += list(dict.fromkeys(note for table in tables for note in table.notes))[:MAX_NOTES]
+    return Table(
+        source,
+        names,
+        tuple(notes),
+        tables[0].has_decimal_comma,
+        None,
+        units=_merge_units(tables, names),
+        derived=_ConcatenatedRows(tables, names, overlaps),
+        skipped_copies=tuple(copy.label for copy in copies),
+    )
+
+
+def _select_newest(files: Sequence[Path], min_bytes: int) -> list[Path]:
+    """Return the most recently modified files that together hold `min_bytes` of text, in their
+    given order.
+    """
+    selected = set()
+    size_bytes = 0
+    try:
+        for file in sorted(files, key=lambda file: file.stat().st_mtime_ns, reverse=True):
+            selected.add(file)
+            size_bytes += measure_text_size(file)
+            if size_bytes >= min_bytes:
+                break
+    except OSError as error:
+        raise DataError(f"{error.filename} cannot be read: {describe_os_error(error)}.") from None
+    return [file for file in files if file in selected]
+
+
+def _check_compatible(tables: Sequence[Table]) -> None:
+    first = tables[0]
+    for table in tables[1:]:
+        pair = f"{first.source.label} and {table.source.label}"
+        if 2 * len(set(first.names) & set(table.names)) <= min(len(first.names), len(table.names)):
+            raise DataError(f"{pair} have different columns.", SELECT_HINT)
+        if table.has_decimal_comma != first.has_decimal_comma:
+            raise DataError(
+                f"{pair} have different delimiters, so their number formats may differ too.",
+                SELECT_HINT,
+            )
+
+
+def _advise_on_folder(source: Source, listing: FileListing) -> str:
+    """Return advice for a folder or pattern without tables, which may hold pictures or sounds."""
+    if not listing.others:
+        return "check the folder or pattern"
+    if not any(path.is_dir() for path in listing.others):
+        return "check the folder or pattern; pictures and sounds need one subfolder per class"
+    command = shlex.join(["chinwag", "task", "new", "NAME", "--data", str(source.path)])
+    return f"{command}   or task accept, if its subfolders are classes of pictures or sounds"
+
+
+def _describe_skipped(listing: FileListing, opened: Sequence[Table]) -> list[str]:
+    """Return one note for each reason for which entries of a folder or pattern were not opened as
+    tables.
+    """
+    with_rows = {table.source.path for table in opened}
+    skipped = {
+        "they have no rows": [file for file in listing.files if file not in with_rows],
+        "they are lock files or hidden": listing.temporary,
+        "they are folders or their names do not suggest a table": listing.others,
+    }
+    notes = []
+    for reason, files in skipped.items():
+        if files:
+            notes.append(
+                f"Files skipped because {reason}: {len(files):,} ({format_list([file.name for file in files], MAX_NAMED)})."
+            )
+    return notes
+
+
+def _describe_repetitions(
+    repetitions: Sequence[Repetition], overlaps: Sequence[Overlap], tables: Sequence[Table]
+) -> list[str]:
+    """Return notes on the copies and rows that were skipped, and on the files that were read
+    although they seem to repeat rows.
+    """
+    skipped = []
+    overlapping = []
+    for repetition in repetitions:
+        pair = f"{repetition.copy.source.label} repeats {repetition.original.source.label}"
+        if repetition.is_complete:
+            skipped.append(pair)
+        elif not any(overlap.copy is repetition.copy for overlap in overlaps):
+            overlapping.append(pair)
+    compared = {
+        table.source.label
+        for repetition in repetitions
+        for table in (repetition.copy, repetition.original)
+    }
+    conflicts = [
+        table.source.label
+        for table in tables
+        if CONFLICT_NAME.search(table.source.label) and table.source.label not in compared
+    ]
+    notes = []
+    if skipped:
+        notes.append(
+            f"Files skipped because another file holds all their rows: {len(skipped):,} ({format_list(skipped, MAX_NAMED)})."
+        )
+    if overlaps:
+        n_rows = sum(len(overlap.lines) for overlap in overlaps)
+        pairs = [f"{each.copy.source.label} and {each.original.source.label}" for each in overlaps]
+        notes.append(
+            f"Rows read once although two files hold them: {n_rows:,} ({format_list(pairs, MAX_NAMED)})."
+        )
+    if overlapping:
+        notes.append(
+            f"Some rows are read twice, because files begin alike: {format_list(overlapping, MAX_NAMED)}. Merge or remove the copies."
+        )
+    if conflicts:
+        notes.append(
+            f"Conflict copies were read, and may repeat rows of other files: {format_list(conflicts, MAX_NAMED)}."
+        )
+    return notes
+
+
+def _open_files(
+    source: Source,
+    files: Sequence[Path],
+    read: Callable[[Source, bool], Table],
+    *,
+    is_growing: bool,
+) -> Iterator[Table]:
+    """Open the data files of a folder or glob pattern, and yield a table for each one that has
+    rows.
+
+    `is_growing` (still being written) applies only to the newest file.
+    """
+    if len(files) > MAX_FILES:
+        raise DataError(
+            f"{source.label} has {len(files):,} files; the limit is {MAX_FILES:,}.", SELECT_HINT
+        )
+    stamps = {}
+    for file in files:
+        stamp = Source(str(file)).stat()
+        if stamp is not None and stamp[1]:
+            stamps[file] = stamp
+    if source.newest_bytes is None:
+        check_text_size(source.label, sum(stamp[1] for stamp in stamps.values()))
+    newest = max(stamps.values(), default=None)
+    size_bytes = 0
+    for file, stamp in stamps.items():
+        try:
+            table = read(replace(source, location=str(file)), is_growing and stamp == newest)
+        except EmptyTable:
+            continue
+        size_bytes += table.dialect.end if table.dialect else 0
+        check_text_size(source.label, size_bytes)
+        yield table
+
+
+def _merge_units(tables: Sequence[Table], names: Sequence[str]) -> tuple[str, ...]:
+    units: dict[str, str] = {}
+    for table in tables:
+        for name, unit in zip(table.names, table.units, strict=False):
+            if unit and needs_unit_conversion(unit, units.setdefault(name, unit)):
+                raise DataError(
+                    f"{table.source.label} has {name} in {unit}, but earlier files have it in {units[name]}.",
+                    SELECT_HINT,
+                )
+    return tuple(units.get(name, "") for name in names)

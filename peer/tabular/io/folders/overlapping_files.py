@@ -1,0 +1,131 @@
+"""Detection of exports whose periods overlap, so that one file begins with rows of another.
+
+Files are compared by their text and never by name, as in `repeated_files.py`.
+"""
+
+from __future__ import annotations
+
+import io
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice, takewhile
+from typing import Final
+
+from ..cells.cell_type_detection import CellKind
+from ..growing_file_reader import open_prefix
+from ..text_table import Table
+from .repeated_files import MIN_ROWS, Repetition
+
+MIN_EQUAL_SHARE: Final = 0.9
+"""Share of the overlapping rows that must be equal. The later export may have corrected a few."""
+
+
+@dataclass(frozen=True, slots=True)
+class Overlap:
+    """The `lines` of the file `copy` that are rows of `original` too."""
+
+    copy: Table
+    original: Table
+    lines: frozenset[int]
+
+
+def find_overlaps(tables: Sequence[Table], repetitions: Sequence[Repetition]) -> list[Overlap]:
+    """Return the files among `tables` whose first rows are in another. Raises OSError."""
+    overlaps = [
+        _compare_beginnings(repetition.copy, repetition.original)
+        for repetition in repetitions
+        if not repetition.is_complete and _has_times(repetition.copy)
+    ]
+    first_rows = [next(_iter_rows(table), "") for table in tables]
+    wanted = set(first_rows) - {""}
+    # For each first row, the file that has the most rows from that row on, and their number.
+    continuations: dict[str, tuple[int, Table]] = {}
+    for table, first_row in zip(tables, first_rows, strict=True):
+        found = wanted.intersection(_iter_rows(table)) - {first_row}
+        rows = list(_iter_rows(table)) if found else []
+        for row in found:
+            n_rows = len(rows) - rows.index(row)
+            if row not in continuations or n_rows > continuations[row][0]:
+                continuations[row] = n_rows, table
+    for table, first_row in zip(tables, first_rows, strict=True):
+        if first_row in continuations:
+            n_rows, original = continuations[first_row]
+            overlaps.append(_compare_with_end(table, original, n_rows))
+    return [overlap for overlap in overlaps if overlap.lines]
+
+
+def _compare_beginnings(copy: Table, original: Table) -> Overlap:
+    if _has_other_events(copy, _iter_rows(original)):
+        return Overlap(copy, original, frozenset())
+    pairs = zip(_iter_rows(copy), _iter_rows(original), strict=False)
+    n_shared = sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
+    first_line = _get_first_line(copy)
+    return Overlap(copy, original, frozenset(range(first_line, first_line + n_shared)))
+
+
+def _compare_with_end(copy: Table, original: Table, n_rows: int) -> Overlap:
+    """Compare the beginning of a file with the last `n_rows` of another."""
+    ending = list(_iter_rows(original))[-n_rows:]
+    # Footers and blank lines have fewer cells than the first row of the overlap.
+    separator = copy.dialect.separator if copy.dialect else ","
+    n_separators = ending[0].count(separator)
+    ending = [row for row in ending if row.count(separator) >= n_separators]
+    rows = list(_iter_rows(copy))
+    has_times = _has_times(copy)
+    known = set(ending)
+    if has_times:  # The later export may have gained or lost a row.
+        is_equal = [row in known for row in rows]
+    else:  # Without times, only their order shows that rows are the same records.
+        is_equal = [row == other for row, other in zip(rows, ending, strict=False)]
+    shared = {index: rows[index] for index, is_same in enumerate(is_equal) if is_same}
+    is_close = len(shared) >= MIN_EQUAL_SHARE * min(len(rows), len(ending)) - 1
+    is_distinctive = len(set(shared.values())) >= (
+        min(len(ending), MIN_ROWS) if has_times else MIN_ROWS
+    )
+    if not (is_close and is_distinctive) or _has_other_events(copy, ending):
+        return Overlap(copy, original, frozenset())
+    first_line = _get_first_line(copy)
+    return Overlap(copy, original, frozenset(first_line + index for index in shared))
+
+
+def _has_other_events(copy: Table, others: Iterable[str]) -> bool:
+    """Return True if a file's first rows are mostly idle, and differ from `others` in the rest.
+
+    The files of two rain gauges agree in nearly every row, but not in the hours with rain.
+    """
+    assert copy.dialect is not None
+    separator = copy.dialect.separator
+    kinds = copy.dialect.pattern.kinds if copy.dialect.pattern else ()
+
+    def omit_times(row: str) -> tuple[str, ...]:
+        cells = zip(row.split(separator), kinds, strict=False)
+        return tuple(cell for cell, kind in cells if kind != CellKind.TIME)
+
+    pairs = list(zip(_iter_rows(copy), others, strict=False))
+    [(idle, n_idle)] = Counter(omit_times(row) for row, _ in pairs).most_common(1)
+    if 2 * n_idle <= len(pairs):
+        return False
+    events = {row for row, _ in pairs if omit_times(row) != idle}
+    other_events = {row for _, row in pairs if omit_times(row) != idle}
+    n_events = max(len(events), len(other_events))
+    return len(events & other_events) < MIN_EQUAL_SHARE * n_events - 1
+
+
+def _has_times(table: Table) -> bool:
+    pattern = table.dialect.pattern if table.dialect else None
+    return pattern is not None and CellKind.TIME in pattern.kinds
+
+
+def _get_first_line(table: Table) -> int:
+    assert table.dialect is not None
+    return table.dialect.above + 1
+
+
+def _iter_rows(table: Table) -> Iterator[str]:
+    """Yield the text of each line below a file's header."""
+    dialect = table.dialect
+    assert dialect is not None
+    content = open_prefix(table.source.path, dialect.end, converted=dialect.converted)
+    with io.TextIOWrapper(content, dialect.encoding, errors="replace") as file:
+        yield from map(str.rstrip, islice(file, dialect.above, None))

@@ -1,0 +1,1 @@
+"""Experiments other than built-in tasks on tables: forecasts, vertical tasks and user code."""

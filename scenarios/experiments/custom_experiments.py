@@ -1,0 +1,221 @@
+"""Experiments with the user's own model or algorithm.
+
+An algorithm runs in `AlgorithmSimulation`. A model without one runs in the daemon's core, under the
+round protocol that `chinwag.participate` would use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from peer.core.custom_models.checkpoints import Checkpoint
+from peer.core.custom_models.training_coordinator import CustomModels
+from peer.core.overlay.connection_table import KEPT_INBOUND_LINKS
+from peer.learning.custom_models.weight_updates import Weights
+from protocol.custom_models.messages import MAX_ROSTER, MAX_ROUNDS
+from protocol.custom_models.task_builder import TaskSettings
+from protocol.wire import WireError
+
+from ..algorithms.simulation import AlgorithmSimulation
+from ..baselines.baseline_cache import BaselineCache
+from ..baselines.built_in import Baselines, BaselineSelection
+from ..baselines.experiment_baselines import compute_experiment_baselines
+from ..cells import Cell, ScenarioError
+from ..datasets import Dataset
+from ..scenario import partition_dataset
+from ..sim.custom_models import CustomSimulation, Script
+from ..sim.host import SimulatedHost
+from ..sim.inputs_and_results import Outcome, World
+from .local_training import (
+    Array,
+    BuiltinTraining,
+    LocalTraining,
+    UserTraining,
+    keep_finite,
+    train_peer,
+)
+from .user_code import SIGNATURES, UserFunction, load_functions
+
+
+def run_experiment(
+    cell: Cell, world: World, seed: int, cache: BaselineCache
+) -> tuple[Outcome, Baselines]:
+    """Simulate a cell that names the user's functions, and compute its baselines. Raise
+    `ScenarioError` if a function fails.
+    """
+    with load_functions(cell, seed) as functions:
+        split = partition_dataset(cell, seed)
+        dataset = split.dataset
+        create_training = partial(build_training, cell, dataset, seed, len(world.peers), functions)
+        training = create_training()
+        if cell.algorithm.has_rule:
+            outcome = AlgorithmSimulation(
+                cell, world, seed, dataset.task, training, functions
+            ).run()
+        else:
+            outcome = _create_experiment(cell, world, seed, training).run()
+        shares = [rows for rows in split.shares if rows is not None]
+        selection = BaselineSelection(cell, seed, cache, _list_model_parameters(cell, functions))
+        baselines = compute_experiment_baselines(
+            selection, world, shares, outcome, create_training, functions
+        )
+    peers = [
+        summary | {"alone": alone}
+        for summary, alone in zip(outcome.peers, baselines.each, strict=True)
+    ]
+    return replace(outcome, peers=peers), baselines
+
+
+def _list_model_parameters(cell: Cell, functions: Mapping[str, UserFunction]) -> dict[str, Any]:
+    """Return the parameters that the functions of `[model]` take. No other affects a baseline."""
+    roles = [role for role in functions if SIGNATURES[role].table == "model"]
+    names = {name for role in roles for name in functions[role].names}
+    return {name: value for name, value in cell.parameters.items() if name in names}
+
+
+def build_training(
+    cell: Cell, dataset: Dataset, seed: int, n_peers: int, functions: Mapping[str, UserFunction]
+) -> LocalTraining:
+    """Return the local training of the user's model, or of the built-in one if there is none."""
+    if "train" not in functions:
+        return BuiltinTraining(dataset.task, dataset.train, seed)
+    is_standardized = cell.model.features == "standardized"
+    return UserTraining(functions, dataset, n_peers, is_standardized=is_standardized)
+
+
+def check_graph(cell: Cell, world: World) -> None:
+    """Raise `ScenarioError` if secure aggregation needs connections that the graph lacks."""
+    n_peers = len(world.peers)
+    edges = world.weather.topology
+    is_complete = edges is None or len(edges) == n_peers * (n_peers - 1) // 2
+    if cell.protocol.privacy == "sums" and (not is_complete or n_peers > MAX_ROSTER):
+        raise ScenarioError(
+            f'Secure aggregation of your own model needs topology = "full" and at most {MAX_ROSTER} peers.'
+        )
+
+
+def _create_experiment(cell: Cell, world: World, seed: int, training: LocalTraining) -> Experiment:
+    try:
+        return Experiment(cell, world, seed, training)
+    except WireError as error:
+        raise ScenarioError(f"The task cannot be created: {error}.") from None
+
+
+class Experiment(CustomSimulation):
+    """A simulation whose scripts train on the rows of a scenario, and whose models are scored on
+    its test rows.
+    """
+
+    exchange_events = ("round.completed",)
+
+    def __init__(
+        self,
+        cell: Cell,
+        world: World,
+        seed: int,
+        training: LocalTraining,
+    ) -> None:
+        self._training = training
+        self._finished: set[int] = set()
+        self._diverged: set[int] = set()
+        self._scored: dict[int, tuple[Checkpoint, float | None]] = {}
+        scripts = [
+            Script(partial(self._train_peer, peer), seconds=cell.algorithm.train_s)
+            for peer in range(len(world.peers))
+        ]
+        if len(world.peers) <= KEPT_INBOUND_LINKS + 1:
+            world = replace(world, introductions=0)
+        super().__init__(
+            scripts, training.initial.astype(np.float32), _choose_settings(cell), seed, world=world
+        )
+
+    def run(self) -> Outcome:
+        """Run the experiment, and report only the invariants and measurements that apply to its
+        protocol.
+        """
+        outcome = super().run()
+        names = ["total", "bounded", "custom finite"]
+        if self.definition.is_masked:
+            names += ["custom once", "custom quorum", "custom identical"]
+        violations = tuple(
+            each
+            for each in outcome.violations
+            if each.name in names or f"custom {each.name}" in names
+        )
+        return replace(
+            outcome,
+            verdicts={name: outcome.verdicts[name] for name in names},
+            violations=violations,
+            coverage=(),
+        )
+
+    # Hooks of the simulation
+
+    def _has_initial_weights(self, host: SimulatedHost) -> bool:
+        return True
+
+    def _count_examples(self, host: SimulatedHost) -> int:
+        assert host.trainer.rows is not None, "experiments have no relays"
+        return len(host.trainer.rows)
+
+    def _score_alone(self, host: SimulatedHost) -> float | None:
+        # The baseline depends on the number of rounds, so it is computed after the run.
+        return None
+
+    def _record_event(self, host: int, kind: str, facts: Mapping[str, Any]) -> None:
+        super()._record_event(host, kind, facts)
+        if kind == "run.finished":
+            self._finished.add(host)
+
+    def _is_over(self) -> bool:
+        return super()._is_over() or len(self._finished) == len(self.hosts)
+
+    def _train(self, host: SimulatedHost) -> None:
+        try:
+            super()._train(host)
+        except FloatingPointError as error:
+            # As on a real device, the script ends and the other peers carry on. One learning rate
+            # must not end a whole sweep.
+            self._fail("finite", host, str(error))
+            self._diverged.add(host.number)
+            self._finished.add(host.number)
+            self.command(host, "attach", False)
+
+    def _measure(self, host: SimulatedHost) -> tuple[float | None, Array | None]:
+        checkpoint = host.disk.checkpoints.get((self.task_id, "latest"))
+        if host.node is not None and self.task_id in host.node.extensions.get(CustomModels).runs:
+            run = self.get_protocol(host).run
+            checkpoint = checkpoint if run.is_unloaded else run.checkpoint
+        if checkpoint is None or host.number in self._diverged:
+            return None, None
+        weights = checkpoint.state[0]
+        scored, score = self._scored.get(host.number, (None, None))
+        if scored is not checkpoint:
+            score = keep_finite(self._training.score(weights, host.trainer.test))
+            self._scored[host.number] = (checkpoint, score)
+        return score, weights.astype(np.float64)
+
+    def _train_peer(self, peer: int, weights: Weights) -> tuple[Weights, dict[str, float]]:
+        host = self.hosts[peer]
+        checkpoint = self.get_protocol(host).run.checkpoint
+        assert checkpoint is not None
+        number = checkpoint.progress.round + 1
+        return train_peer(self._training, host.trainer, peer, weights, number), {}
+
+
+def _choose_settings(cell: Cell) -> TaskSettings:
+    """Return the settings of `chinwag.participate` that correspond to a cell."""
+    settings: TaskSettings = {
+        "protocol": cell.protocol.rounds,
+        "rounds": cell.algorithm.rounds or MAX_ROUNDS,
+        "deadline": cell.algorithm.deadline_s,
+        "min_examples": cell.protocol.min_rows,
+    }
+    if cell.protocol.privacy == "sums":
+        settings["protocol"] = "synchronous"
+    return settings
