@@ -5,16 +5,19 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, NoReturn
 
 from peer.core.events import TaskId
+from peer.home.config import Home
 from peer.local_api.api_client import Control
 from peer.text.errors import ControlError
+from protocol.cards.task_revisions import extend_task
 from protocol.cards.tasks import Task
 
 from .estimators.backend_interface import ProgressCallback, StoppingCriteria
-from .estimators.category_proposals import propose_frame_values
+from .estimators.category_proposals import find_frame_proposal
 from .estimators.daemon_backend import MappedTaskNetwork, translate_error
 from .forecaster import GossipForecaster
 from .networks import GossipClassifier, GossipClusterer, GossipRegressor, GossipTransformer
@@ -33,6 +36,7 @@ class _Joined(Exception):
     """Ends a fit as soon as the daemon has the rows."""
 
 
+@dataclass(frozen=True)
 class _JoiningNetwork(MappedTaskNetwork):
     """A backend that accepts the task with the rows of a fit, instead of waiting for a model.
 
@@ -42,13 +46,16 @@ class _JoiningNetwork(MappedTaskNetwork):
 
     caller: ClassVar[str] = "accept"
 
-    def propose_values(self, X: Any, y: Any) -> Task:
-        """Add the frequent labels and categories to the task's card, and return the card."""
-        try:
-            propose_frame_values(self._home.path, self.name, X, y)
-        except ControlError as error:
-            raise translate_error(error) from None
-        return self.card()
+    proposal: dict[str, Any] | None = None
+    """The classes and categories that the daemon adds to the card once it has taken the rows."""
+
+    def card(self) -> Task:
+        """Return the task's definition as it will be after the proposal."""
+        card = super().card()
+        return card if self.proposal is None else extend_task(card, **self.proposal)
+
+    def _complete_request(self, request: dict[str, Any]) -> dict[str, Any]:
+        return super()._complete_request(request) | {"proposal": self.proposal}
 
     def _submit_and_wait(
         self,
@@ -101,9 +108,23 @@ def accept(
     )
     card = network.card()
     print(network.describe_request(), file=sys.stderr)
+    try:
+        proposal = find_frame_proposal(Home.find(network.home).path, task, X, y)
+    except ControlError as error:
+        raise translate_error(error) from None
+    network = replace(network, proposal=proposal)
     weights = {} if sample_weight is None else {"sample_weight": sample_weight}
     with suppress(_Joined):
         if card.forecast is not None:
             GossipForecaster(network=network).fit(X, y)
         else:
             _ESTIMATORS[card.does](network=network, verbose=False).fit(X, y, **weights)
+    if proposal is not None:
+        added = {card.target.name: proposal["classes"], **proposal["categories"]}
+        listing = "; ".join(
+            f"{column}: {', '.join(text or '(missing)' for text in texts)}"
+            for column, texts in added.items()
+            if texts
+        )
+        message = f"Added to the card of {card.name}, where every member sees it: {listing}"
+        print(message, file=sys.stderr)

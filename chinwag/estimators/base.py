@@ -44,7 +44,6 @@ from peer.learning.trees.features import list_features
 from peer.learning.variants.local_trees import adapt_model
 from peer.tabular.profiling.number_conventions import learn_feature_conventions
 from protocol.cards.task_record import DEFAULT_STRATEGY
-from protocol.cards.task_revisions import accepts_proposals
 from protocol.cards.tasks import Task
 from protocol.cards.tree_settings import accepts_sample_weights
 from protocol.merge_rules import apply_increments
@@ -300,12 +299,11 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
 
     # Fitting
 
-    def _look_up_task(self, X: Any = None, y: Any = None, groups: Any = None) -> TaskLookup:
+    def _look_up_task(self, groups: Any = None) -> TaskLookup:
         """Return the training backend that the `network` parameter selects, and the definition of
         its task.
 
-        For `chinwag.accept`, new classes and categories in X and y are added to the task. Raises
-        ValueError if the task conflicts with the estimator's parameters.
+        Raises ValueError if the task conflicts with the estimator's parameters.
         """
         self._learns = self._default_model
         self._on_card = ()
@@ -319,10 +317,6 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         self._has_noise = card is not None and card.epsilon is not None
         if card is not None:
             check_task_parameters(self, card)
-            propose = getattr(network, "propose_values", None)
-            if propose and X is not None and accepts_proposals(card):
-                card = propose(X, y)
-        if card is not None:
             self._learns, self._on_card = find_target_task(card, self._does).model, card.columns
         return TaskLookup(network, card)
 

@@ -201,8 +201,9 @@ class TaskNetwork:
             make_private_folder(path.parent)
             return submit(Control.of(self._home.path), self._task()[0], path)
 
-    def _get_mapping(self) -> dict[str, str]:
-        return {}
+    def _complete_request(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Return the body of an acceptance with the fields that a subclass adds."""
+        return request
 
     def _locate_rows(self) -> Path:
         """Return the file for the task's rows, which all its revisions share."""
@@ -219,8 +220,8 @@ class TaskNetwork:
         before = path.read_bytes() if path.exists() else None
         if content != before:
             write_atomic(path, content)
-        request = {"source": str(path), "caller": self.caller, **fields}
-        request["map"] = fields.get("map", {}) | self._get_mapping()
+        request = {"source": str(path), "caller": self.caller, "map": {}, **fields}
+        request = self._complete_request(request)
         try:
             control.post(f"/tasks/{task_id.hex()}/accept", request, timeout_s=READ_TIMEOUT_S)
         except ControlError:
@@ -311,8 +312,8 @@ class MappedTaskNetwork(TaskNetwork):
 
     entries: tuple[tuple[str, str], ...] = ()
 
-    def _get_mapping(self) -> dict[str, str]:
-        return dict(self.entries)
+    def _complete_request(self, request: dict[str, Any]) -> dict[str, Any]:
+        return request | {"map": request["map"] | dict(self.entries)}
 
 
 def _has_same_rows(table: TaskTable, task: Task, content: bytes) -> bool:

@@ -206,7 +206,7 @@ class GossipClassifier(ClassifierMixin, _SupervisedEstimator):
 
         `groups` (n,) names the site of each row for `Network.local`, and a local fit ignores it.
         """
-        lookup = self._look_up_task(X, y, groups)
+        lookup = self._look_up_task(groups)
         if lookup.card is not None:
             X, y, sample_weight = skip_rare_labels(lookup.card, X, y, sample_weight)
         if has_several_targets(y, lookup.card):
@@ -375,7 +375,7 @@ class GossipRegressor(RegressorMixin, _SupervisedEstimator):
 
         `groups` (n,) names the site of each row for `Network.local`, and a local fit ignores it.
         """
-        lookup = self._look_up_task(X, y, groups)
+        lookup = self._look_up_task(groups)
         if has_several_targets(y, lookup.card):
             self._fit_targets(lookup, X, y, sample_weight)
             return self
@@ -419,7 +419,7 @@ class GossipTransformer(TransformerMixin, BaseGossipEstimator):
         """Fit the transformer on X (n, d), with NaN for missing values. Only local and simulated
         fits support `sample_weight`.
         """
-        lookup = self._look_up_task(X)
+        lookup = self._look_up_task()
         self._fit(lookup, self._validate_for_fit(X), None, sample_weight)
         return self
 
@@ -472,7 +472,7 @@ class GossipClusterer(ClusterMixin, BaseGossipEstimator):
         """Fit the clusters on X (n, d), which must have no missing values. Only local and simulated
         fits support `sample_weight`.
         """
-        lookup = self._look_up_task(X)
+        lookup = self._look_up_task()
         X = self._validate_for_fit(X)
         self._fit(lookup, X, None, sample_weight)
         if isinstance(self.model_, Clusters) and not isinstance(self.network, str | TaskNetwork):

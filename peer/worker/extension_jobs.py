@@ -15,6 +15,7 @@ from ..core.vertical.jobs import VerticalJob
 from .dataset_registration import add_dataset, predict_dataset, register_sources
 from .requests import (
     AddDataset,
+    CheckRows,
     ComputeForecast,
     FollowLog,
     InspectSource,
@@ -46,6 +47,10 @@ def run_extension_job(job: Job[JobResult], task: bytes, arrays: Arrays, home: st
             return {}, add_dataset(
                 Path(home), job.source, job.name, replace=job.replace, mapping=job.mapping
             )
+        case CheckRows():
+            from .row_checks import check_rows
+
+            return {}, check_rows(job, home)
         case ProposeCategories():
             from .category_proposals import propose_categories
 

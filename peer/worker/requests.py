@@ -91,6 +91,22 @@ class OpenRows(Job[RowsOpened], frozen=True, kw_only=True):
     """The read that returned the job's arrays. They are reused if the rows are still the same."""
 
 
+class RowsChecked(JobResult, frozen=True):
+    """The fields of `RowsOpened` by which an acceptance can be refused."""
+
+    notes: list[str]
+    is_partly_labelled: bool
+
+
+class CheckRows(Job[RowsChecked], frozen=True):
+    """Read rows like `OpenRows`, but keep nothing. The task need not have been published."""
+
+    task: Task
+    settings: ReadSettings
+    tree_limits: TreeLimits
+    is_new_source: bool
+
+
 class ModelRenewed(JobResult, frozen=True):
     """The CPU time that a renewal took."""
 

@@ -2,25 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from protocol.cards.task_revisions import extend_task
 from protocol.custom_models.messages import CLUSTER_NAME, CUSTOM
 from protocol.wire import WireError
 
 from ...core.events import AcceptTask, ExtensionCommand, RowsChanged, SetGrant
 from ...core.jobs import RowsOpened
-from ...daemon.data_sources import has_chosen_split
+from ...daemon.data_sources import build_open_settings, has_chosen_split
 from ...daemon.work_history import Work
 from ...home.config import TaskTable
 from ...home.datasets import is_frame
 from ...schemas.grant_schemas import AcceptanceOnTerms
+from ...schemas.requests import Proposal
 from ...text.errors import ControlError, Exit
 from ...text.reading_doubt import collect_proofs, list_doubts
 from ...text.user_messages import join_messages
-from ...worker.requests import CategoriesProposed, FileExamined, FindTimeSplit, ProposeCategories
+from ...worker.requests import (
+    CategoriesProposed,
+    CheckRows,
+    FileExamined,
+    FindTimeSplit,
+    ProposeCategories,
+    RowsChecked,
+)
 from ..commands import find_summary, send_notice, submit_command
 from .doubts import require_settled, select_open_doubts
 from .planning import AcceptancePlan, plan_consent, refuse
@@ -137,27 +148,22 @@ async def _join_built_in_task(
     parent = plan.data.dataset if is_frame(daemon.home.path, source) else None
     if parent is not None:
         await daemon.datasets.adopt_frame(source, parent)
-    proposal = request.proposal
-    if proposal is not None and (proposal.classes or proposal.categories):
+    proposal = request.proposal or Proposal()
+    has_proposal = bool(proposal.classes or proposal.categories)
+    has_new_reading = plan.data.is_moved or plan.data.mapping != plan.earlier.mapping
+    if has_proposal or (work.is_accepted and has_new_reading):
+        # A proposal is sent before the trial, and a running task trains on the rows of a trial.
+        # Neither can be taken back, so every refusal must come first.
+        check = partial(_check_rows, daemon, plan, proposal)
+        table, _ = await _read_settled_rows(plan, table, check)
+    if has_proposal:
         confirm()
         arguments = {"classes": proposal.classes, "categories": proposal.categories}
         await send_notice(daemon, "propose", work.id, **arguments)
         work = _find_extension(daemon, plan)
 
-    report = await _read_rows(daemon, plan, work, table)
-    while True:
-        proofs = collect_proofs(select_open_doubts(plan, list_doubts(report.notes)))
-        if proofs.items() <= planned.map.items():
-            break
-        planned = msgspec.structs.replace(planned, map=planned.map | proofs)
-        report = await _read_rows(
-            daemon, plan, work, msgspec.structs.replace(table, map=planned.map)
-        )
-    require_settled(plan, list_doubts(report.notes))
-    if plan.standing is not None and report.is_partly_labelled:
-        raise refuse(
-            "it has several targets and your rows are only partly labelled, so it can reveal single rows"
-        )
+    table, report = await _read_settled_rows(plan, table, partial(daemon.try_rows, work.id))
+    planned = msgspec.structs.replace(planned, map=table.map)
     if time_axis:
         note = f"The rows form a time series in {time_axis}, so the latest ones are the test rows."
         report = msgspec.structs.replace(report, notes=[*report.notes, note])
@@ -225,12 +231,52 @@ def _find_extension(daemon: Daemon, plan: AcceptancePlan) -> Work:
     raise ControlError(f"Its author has revised {work.name}.", command, Exit.REFUSED)
 
 
-async def _read_rows(
-    daemon: Daemon, plan: AcceptancePlan, work: Work, table: TaskTable
-) -> RowsOpened:
-    """Read the rows for a trial. An error also names the columns that are withheld."""
+async def _check_rows(
+    daemon: Daemon, plan: AcceptancePlan, proposal: Proposal, table: TaskTable
+) -> RowsChecked:
+    """Read the rows as the task would after the proposal, and share nothing."""
+    work = plan.work
+    assert work.task is not None
     try:
-        return await daemon.try_rows(work.id, table)
+        task = extend_task(work.task, proposal.classes, proposal.categories)
+    except WireError as error:
+        sentence = f"{work.name} has no room for this device's categories ({error})."
+        raise ControlError(sentence, "accept it with --no-propose", Exit.REFUSED) from None
+    first_id = [work.id, *daemon.node.lineage.list_former(work.id)][-1]
+    settings = build_open_settings(table, daemon.identity.peer, first_id, daemon.home.path)
+    is_new_source = not work.is_accepted or plan.data.is_moved
+    job = CheckRows(task, settings, daemon.sources.load_tree_limits(), is_new_source)
+    return await daemon.read_file(job)
+
+
+async def _read_settled_rows[R: (RowsOpened, RowsChecked)](
+    plan: AcceptancePlan, table: TaskTable, read: Callable[[TaskTable], Awaitable[R]]
+) -> tuple[TaskTable, R]:
+    """Return the settings with every reading that the file proves, and the report on its rows.
+
+    Raises ControlError if the rows may not be shared, for example because a doubt is open.
+    """
+    while True:
+        with _name_withheld_columns(plan):
+            report = await read(table)
+        doubts = list_doubts(report.notes)
+        proofs = collect_proofs(select_open_doubts(plan, doubts))
+        if proofs.items() <= table.map.items():
+            break
+        table = msgspec.structs.replace(table, map=table.map | proofs)
+    require_settled(plan, doubts)
+    if plan.standing is not None and report.is_partly_labelled:
+        raise refuse(
+            "it has several targets and your rows are only partly labelled, so it can reveal single rows"
+        )
+    return table, report
+
+
+@contextmanager
+def _name_withheld_columns(plan: AcceptancePlan) -> Iterator[None]:
+    """Add the withheld columns to an error about rows that do not fit."""
+    try:
+        yield
     except ControlError as error:
         if not plan.data.withheld or error.exit != Exit.SCHEMA:
             raise

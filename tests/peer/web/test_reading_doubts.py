@@ -155,6 +155,61 @@ def test_python_raises_and_takes_the_answer(sites):
     assert sites.controls[1].post(f"/tasks/{task['id']}/mapping", {})["map"] == {"chol:0": "NA"}
 
 
+def make_rows_with_new_label(seed):
+    rows = make_rows(seed, has_zeros=True).drop(columns="seen")
+    rows.loc[:20, "died"] = "transferred"
+    return rows
+
+
+def create_task(sites, name, seed, *options):
+    own = sites.save(name, make_rows(seed).drop(columns="seen"))
+    sites.run(0, "task", "new", name, "--data", own, "--target", "died", *options, "--yes")
+
+
+def test_refused_command_proposes_no_label(sites):
+    create_task(sites, "labels", 60)
+    task = sites.find(1, "tasks", "labels")
+    other = sites.save("other", make_rows_with_new_label(61))
+    accept = ["task", "accept", "labels", "--data", other, "--yes"]
+    sites.refuse(1, *accept)
+    assert sites.find(1, "tasks", "labels")["id"] == task["id"]
+    sites.run(1, *accept, "--map", "chol:0=NA", "--split-by", "ward", code=6)
+    assert sites.find(1, "tasks", "labels")["id"] == task["id"]
+    sites.run(1, *accept, "--map", "chol:0=NA")
+    _wait_until(lambda: "transferred" in sites.find(0, "tasks", "labels")["classes"])
+
+
+def test_refused_call_proposes_no_label(sites, capsys):
+    create_task(sites, "calls", 62)
+    task = sites.find(1, "tasks", "calls")
+    rows = make_rows_with_new_label(63)
+    arguments = "calls", rows[["age", "chol"]], rows.died
+    with pytest.raises(ValueError, match="chol: 0 stands apart"):
+        chinwag.accept(*arguments, home=sites.homes[1])
+    assert sites.find(1, "tasks", "calls")["id"] == task["id"]
+    assert "Added" not in capsys.readouterr().err
+    chinwag.accept(*arguments, home=sites.homes[1], mapping={"chol:0": "NA"})
+    assert "died: transferred" in capsys.readouterr().err
+    _wait_until(lambda: "transferred" in sites.find(0, "tasks", "calls")["classes"])
+
+
+def test_running_task_does_not_take_the_rows_of_a_refused_file(sites):
+    create_task(sites, "moving", 64, "--privacy", "open")
+    task = sites.find(1, "tasks", "moving")
+    other = sites.save("other", make_rows(68))
+    sites.run(1, "task", "accept", "moving", "--data", other, "--yes")
+    sites.run(0, "task", "wait", "moving", "--timeout", "60s")
+
+    def count_test_rows():
+        report = sites.controls[0].get(f"/models/{task['id']}/report?target=died")
+        return np.sum(report["confusion"])
+
+    n_test_rows = count_test_rows()
+    doubtful = pd.concat(make_rows(seed, has_zeros=True) for seed in (65, 66, 67))
+    sites.refuse(0, "task", "accept", "moving", "--data", sites.save("next", doubtful), "--yes")
+    assert count_test_rows() == n_test_rows
+
+
 def test_standing_consent_leaves_the_request_to_the_owner(sites):
     author = sites.controls[0].get("/status")["name"]
     own = sites.save("own", make_rows(50, has_zeros=True))
@@ -166,3 +221,13 @@ def test_standing_consent_leaves_the_request_to_the_owner(sites):
     waiting = sites.find(2, "studies", "chol")
     assert waiting["decision"] == "offered"
     assert "chol: 0 stands apart" in waiting["why"]
+
+
+def test_standing_consent_proposes_no_label_while_a_doubt_is_open(sites):
+    author = sites.controls[0].get("/status")["name"]
+    sites.run(
+        1, "allow", author, "--data", sites.save("own", make_rows_with_new_label(70)), "--yes"
+    )
+    create_task(sites, "standing", 71)
+    _wait_until(lambda: "chol: 0 stands apart" in json.dumps(sites.run(1, "status")))
+    assert sites.find(1, "tasks", "standing")["classes"] == ["no", "yes"]
