@@ -74,7 +74,6 @@ class ModelAdapter:
 
     def __init__(self, model: Any, local: Iterable[str] = ()) -> None:
         self.is_module = hasattr(model, "named_parameters")
-        self._has_resized_buffers = False
         framework = select_framework(model)
         tensors = framework.list_tensors()
         self._attributes = framework.list_attributes()
@@ -112,6 +111,8 @@ class ModelAdapter:
             name: FrozenValues(framework, tensors[name]) for name in self._select("frozen")
         }
         self._known_names = set(tensors)
+        self._empty = [name for name in self._select("ignored") if _is_empty(arrays[name])]
+        """The buffers without values, which are ignored unless training fills them."""
         self.buffer_checksums = compute_fingerprints(framework, arrays, self._select("integers"))
         """The CRC-32 of each integer or Boolean buffer before training."""
         constants = self._select("constant", "derived")
@@ -194,18 +195,23 @@ class ModelAdapter:
         raise errors[0]
 
     def _follow_card(self, listed: Sequence[SharedTensor]) -> None:
-        """Share the tensors of a card that an earlier release has created.
+        """Share the tensors that a card lists.
 
-        Such a card has no counters, and other roles. It may list a tensor that is now ignored, such
-        as a class weight. That tensor's update is always zero, and the device keeps its own value.
+        The card of an earlier release has no counters, and other roles. It may list a tensor that
+        is now ignored, such as a class weight, and any card may list a buffer that `local` names.
+        That tensor's update is always zero, and the device keeps its own value.
         """
         if is_grouped(listed):
             return
         roles = {tensor.name: tensor.role for tensor in listed}
-        self.shared = [tensor for tensor in listed if self.treatments.get(tensor.name) == "ignored"]
+        self.shared = [tensor for tensor in listed if self._is_withheld(tensor)]
         for tensor in self._averaged:
             if tensor.name in roles or self.treatments[tensor.name] != "counter":
                 self.shared.append(replace(tensor, role=roles.get(tensor.name, tensor.role)))
+
+    def _is_withheld(self, tensor: SharedTensor) -> bool:
+        treatment = self.treatments.get(tensor.name)
+        return treatment == "ignored" or (treatment == "private" and tensor.role == "buffer")
 
     def _check_variant(self, task: CustomTask) -> None:
         if is_grouped(task.tensors):
@@ -318,14 +324,17 @@ class ModelAdapter:
         self.framework = framework
 
     def _check_constants(self, tensors: Mapping[str, ModelTensor]) -> None:
-        """Raise ModelError if training has changed a constant or an integer buffer. Counters and
-        the zero points of quantization may change.
+        """Raise ModelError if training has changed a constant or an integer buffer. Counters may
+        change.
         """
+        for name in self._empty:
+            if name in tensors and 0 not in tensors[name].shape:
+                raise ModelError(_describe_resized(name))
         names = [name for name in self._select("integers", "constant") if name in tensors]
         before = self.buffer_checksums | self._constant_checksums
         for name, checksum in compute_fingerprints(self.framework, tensors, names).items():
             is_counter = tensors[name].is_integer and math.prod(tensors[name].shape) == 1
-            if checksum != before[name] and not is_counter and not name.endswith(".zero_point"):
+            if checksum != before[name] and not is_counter:
                 raise ModelError(
                     f"Training has changed {name!r}, which is never sent, so each device would end "
                     "with another model. To share it, make it a floating-point parameter or batch "
@@ -413,32 +422,35 @@ class ModelAdapter:
         self.framework.write(tensors, fitting)
 
     def _find_tensors(self, views: Mapping[str, Array]) -> dict[str, ModelTensor]:
-        """Return the tensors that `views` names, except for ignored ones and for buffers whose
-        shape has changed.
+        """Return the tensors that `views` names, except for those that stay on this device.
 
-        Raises ModelError if a tensor is missing, or a parameter has another shape.
+        Raises ModelError if a tensor is missing, or has another shape.
         """
         tensors = self.framework.list_tensors()
         found = {}
-        resized = []
         for name, view in views.items():
             if name not in tensors:
                 raise ModelError(f"The model no longer has the tensor {name!r}.")
             tensor = tensors[name]
-            if tensor.treatment == "ignored":
+            if self.treatments.get(name) in ("ignored", "private"):
                 continue
-            if tensor.shape != view.shape and tensor.treatment in ("buffer", "variance"):
-                resized.append(name)
-                continue
+            if tensor.shape != view.shape and tensor.treatment == "buffer":
+                raise ModelError(_describe_resized(name))
             _check_shape(name, tensor.shape, view.shape)
             found[name] = tensor
-        if resized and not self._has_resized_buffers:
-            self._has_resized_buffers = True
-            self.warnings.append(
-                "training has changed the shape of some buffers, so they are not averaged and the "
-                f"devices' models may differ: {format_list(resized, MAX_LISTED)}"
-            )
         return found
+
+
+def _is_empty(tensor: ModelTensor) -> bool:
+    return tensor.treatment == "buffer" and 0 in tensor.shape
+
+
+def _describe_resized(name: str) -> str:
+    return (
+        f"Training has changed the shape of the buffer {name!r}, so it cannot be averaged, and "
+        f"each device would end with another model. To keep it on each device, pass local={[name]!r}. "
+        "To share it, give it its final shape before participate(), and create the task again."
+    )
 
 
 def _match_local(

@@ -4,6 +4,7 @@
 
 import copy
 from collections.abc import Callable
+from copy import deepcopy
 from dataclasses import dataclass
 
 import numpy as np
@@ -82,6 +83,12 @@ class TorchSubject:
         tensors = model.state_dict(keep_vars=True)
         for name, array in state.items():
             tensors[name].data.copy_(torch.tensor(array))
+
+
+class QuantizedSubject(TorchSubject):
+    def predict(self, model, x):
+        """Predict with a copy whose ranges are fixed, since observers also learn in `eval` mode."""
+        return super().predict(deepcopy(model).apply(quantization.disable_observer), x)
 
 
 class Recurrent(nn.Module):
@@ -178,6 +185,21 @@ def build_quantized(n_outputs):
     return quantization.prepare_qat(model)
 
 
+def build_fused_quantized(n_outputs):
+    """Return a model with a quantized input and a batch normalization that is fused into a layer,
+    whose quantizers are of the older, unfused kind.
+    """
+    model = nn.Sequential(
+        quantization.QuantStub(),
+        nn.Linear(N_FEATURES, 16),
+        nn.BatchNorm1d(16),
+        nn.ReLU(),
+        nn.Linear(16, n_outputs),
+    )
+    model.qconfig = quantization.get_default_qat_qconfig("x86", version=0)
+    return quantization.prepare_qat(quantization.fuse_modules_qat(model, ["1", "2"]))
+
+
 def build_frozen_teacher(n_outputs):
     model = MovingAverage(n_outputs)
     model.teacher.requires_grad_(False)
@@ -257,7 +279,8 @@ SUBJECTS = {
         build_frozen_teacher, has_labels=True, needs_common_seed=True
     ),
     "checkpointed": TorchSubject(lambda n: build_mlp(n, wrap=checkpoint_wrapper), has_labels=True),
-    "quantized": TorchSubject(build_quantized, has_labels=True),
+    "quantized": QuantizedSubject(build_quantized, has_labels=True),
+    "fused-quantized": QuantizedSubject(build_fused_quantized, has_labels=True),
     "private-head": TorchSubject(build_mlp, local=("2.",)),
     "private-batch-norm": TorchSubject(
         lambda n: build_mlp(n, nn.BatchNorm1d(16)), has_labels=True, local=("1.",)

@@ -30,11 +30,6 @@ REFUSED = {
     "frozen-moving-average": "was frozen when participate",
 }
 
-WARNED_OF = {
-    # The observers resize their buffers in the first step, and then keep each device's own ranges.
-    "quantized": "changed the shape of some buffers",
-}
-
 
 @pytest.fixture(scope="module")
 def networks():
@@ -52,13 +47,8 @@ def test_model_is_one_model_and_no_worse_than_under_fedavg(
         with pytest.raises(chinwag.ModelError, match=REFUSED[name]):
             train_with_chinwag(*networks.take(protocol), subject, data, MIN_ROUNDS[length])
         return
-    folder = None if name in WARNED_OF else tmp_path
-    check_against_fedavg(networks, subject, data, MIN_ROUNDS[length], protocol, folder)
-    warnings = list_warnings(capsys)
-    if name in WARNED_OF:
-        assert any(WARNED_OF[name] in warning for warning in warnings)
-    else:
-        assert warnings == []
+    check_against_fedavg(networks, subject, data, MIN_ROUNDS[length], protocol, tmp_path)
+    assert list_warnings(capsys) == []
 
 
 @pytest.mark.parametrize("n_rounds", [4, 6, 10])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Mapping
-from typing import Any, Final
+from typing import Any
 
 import numpy as np
 
@@ -21,9 +21,7 @@ from .interface import (
     is_class_weight,
 )
 from .keras_layers import list_layer_attributes
-
-OBSERVED_RANGES: Final = ("activation_post_process.min_val", "activation_post_process.max_val")
-"""The buffers in which quantization observes a device's activations. They start infinite."""
+from .torch_quantization import Quantization
 
 
 class TorchModule(Framework):
@@ -31,13 +29,21 @@ class TorchModule(Framework):
 
     A module may hold Keras layers. The variables of a `Normalization` layer describe private
     columns, and stay on the device. With `freezes_state`, they count as frozen, as in release 0.14.
+    `stored_names` are the tensors of a card of release 0.15, which has checksums of the zero
+    points of quantization, and shares its ranges only if the model had observed some.
     """
 
     seed_function = "torch.manual_seed"
     trainable_setting = "`requires_grad`"
 
-    def __init__(self, model: Any, *, freezes_state: bool = False) -> None:
+    def __init__(
+        self, model: Any, *, freezes_state: bool = False, stored_names: Collection[str] = ()
+    ) -> None:
         super().__init__(model)
+        self._is_stored = bool(stored_names)
+        has_ranges = any(name.endswith(".min_val") for name in stored_names)
+        self._lacks_ranges = self._is_stored and not has_ranges
+        self._quantization = Quantization(model)
         self._normalizations = [] if freezes_state else _list_normalizations(model)
 
     def list_tensors(self) -> dict[str, ModelTensor]:
@@ -45,12 +51,16 @@ class TorchModule(Framework):
         # Wrappers such as activation checkpointing rename the entries, so identities are compared.
         parameters = {id(parameter): parameter for parameter in self.model.parameters()}
         unlisted = parameters.copy()
-        loss_buffers = self._find_loss_buffers()
+        ignored = self._find_loss_buffers() | self._quantization.find_scales()
+        if self._lacks_ranges:
+            private |= self._quantization.find_ranges()
+        if not self._is_stored:
+            ignored |= self._quantization.find_zero_points()
         tensors = {}
         for name, value in self.model.state_dict(keep_vars=True).items():
             if hasattr(value, "detach"):
                 treatment = _classify(name, value, is_parameter=id(value) in parameters)
-                if id(value) in loss_buffers:
+                if id(value) in ignored:
                     treatment = "ignored"
                 tensors[name] = ModelTensor(value, "private" if id(value) in private else treatment)
                 unlisted.pop(id(value), None)
@@ -72,6 +82,10 @@ class TorchModule(Framework):
         if not isinstance(handle, sys.modules["torch"].nn.Parameter):
             # A tensor that NumPy has seen can never be resized, as quantization observers do.
             handle = handle.detach().clone()
+            if id(tensor.handle) in self._quantization.find_ranges():
+                handle[handle.isinf()] = 0.0
+            elif self._lacks_ranges and id(tensor.handle) in self._quantization.find_zero_points():
+                handle = handle.new_zeros(1)  # The card has the checksum of this initial value.
         return read_tensor(handle)
 
     def read_sample(self, tensor: ModelTensor, step: int) -> Array:
@@ -82,6 +96,7 @@ class TorchModule(Framework):
             write_tensor(tensors[name].handle, array)
         for layer in self._normalizations:
             layer.finalize_state()  # It computes with copies of its variables.
+        self._quantization.apply_ranges()
 
     def list_attributes(self) -> dict[str, ModelTensor]:
         layers = _list_keras_layers(self.model)
@@ -105,6 +120,8 @@ class TorchModule(Framework):
 
     def list_variants(self, names: Collection[str], local: Identities) -> list[Framework]:
         current = TorchModule(self.model)
+        if current._quantization.observers:
+            return [self, TorchModule(self.model, stored_names=names)]
         if not current._normalizations:
             return [self]
         return [current, TorchModule(self.model, freezes_state=True)]
@@ -146,8 +163,6 @@ def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
     if is_parameter and not tensor.requires_grad:
         return "frozen"
     if not is_parameter and is_class_weight(name, tensor):
-        return "ignored"
-    if name.endswith(OBSERVED_RANGES) and tensor.isinf().any():
         return "ignored"
     is_sparse = tensor.layout != sys.modules["torch"].strided
     if is_sparse and is_parameter:
