@@ -5,7 +5,7 @@ is started here is instead restarted with exponential backoff. Its failure is lo
 for `status`, `doctor` and the metrics until the loop has recovered.
 
 A loop still handles the errors that it expects, such as an unreachable broker. Work that cannot
-safely be repeated stops the daemon instead (`peer/daemon/process_lifecycle.py`).
+safely be repeated stops the daemon instead (`peer/daemon/runtime_supervisor.py`).
 """
 
 from __future__ import annotations

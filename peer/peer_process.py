@@ -57,7 +57,7 @@ def _hold_during_restarts(app: ASGIApp, daemon: Daemon) -> ASGIApp:
     """
 
     async def serve(scope: Scope, receive: Receive, send: Send) -> None:
-        await daemon.wait_for_runtime()
+        await daemon.runtimes.wait_for_runtime()
         await app(scope, receive, send)
 
     return serve

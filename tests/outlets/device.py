@@ -126,7 +126,7 @@ class PublishingDevice(Device):
         return json.loads(self.heard.get(f"{task}/{part}", "null"))
 
     def _find_publisher(self, task):
-        publishers = self._daemon._active_runtime.brokers._publishers
+        publishers = self._daemon.runtimes.active.brokers._publishers
         running = list(publishers._publishers.values()) if publishers else []
         return next((each for each in running if each.card.name == task), None)
 

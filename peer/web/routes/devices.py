@@ -292,7 +292,7 @@ class DeviceEndpoints:
 
     async def join(self, request: Request, params: JoinRequest) -> Joined:
         """Join a network using an invite link."""
-        await self._daemon.join(params.link, params.name, params.leave_network, params.at)
+        await self._daemon.network.join(params.link, params.name, params.leave_network, params.at)
         identity = self._daemon.identity
         words = await asyncio.to_thread(
             derive_verification_words,

@@ -235,14 +235,14 @@ class InviteEndpoints:
                     "chinwag recover --yes",
                     Exit.USAGE,
                 )
-            await self._daemon.refound_network()
+            await self._daemon.network.refound_network()
         return await self._open_link(params.ttl_s, None)
 
     async def follow_recovery(self, request: Request, params: RecoveryRequest) -> Recovered:
         """Move to the root of a recovery link, keeping this device's id, tasks, consent, ledgers,
         budgets and models.
         """
-        founder = await self._daemon.follow_recovery(params.link)
+        founder = await self._daemon.network.follow_recovery(params.link)
         identity = self._daemon.identity
         return Recovered(
             network=identity.network.hex(), peer=identity.peer.hex(), founder=founder.hex()

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from peer.daemon import process_lifecycle
+from peer.daemon import runtime_supervisor
 from peer.daemon.core_event_loop import MonotonicWallClock
 from peer.daemon.runtime import PeerRuntime
 from protocol.membership.identity import issue_leaf
@@ -23,8 +23,8 @@ pytestmark = pytest.mark.slow
 
 def test_daemon_follows_a_corrected_clock_and_keeps_answering(tmp_path, monkeypatch):
     clocks = iter([MonotonicWallClock(lambda: time.time() + 120 * DAY_S), MonotonicWallClock()])
-    monkeypatch.setattr(process_lifecycle, "MonotonicWallClock", lambda: next(clocks))
-    monkeypatch.setattr(process_lifecycle, "CLOCK_CHECK_S", 0.05)
+    monkeypatch.setattr(runtime_supervisor, "MonotonicWallClock", lambda: next(clocks))
+    monkeypatch.setattr(runtime_supervisor, "CLOCK_CHECK_S", 0.05)
     close = PeerRuntime.close
 
     async def run_scenario():
@@ -36,10 +36,10 @@ def test_daemon_follows_a_corrected_clock_and_keeps_answering(tmp_path, monkeypa
             await close(runtime)
 
         monkeypatch.setattr(PeerRuntime, "close", close_slowly)
-        monkeypatch.setattr(process_lifecycle, "MAX_CLOCK_LEAD_S", 365 * DAY_S)
+        monkeypatch.setattr(runtime_supervisor, "MAX_CLOCK_LEAD_S", 365 * DAY_S)
         async with running(make_home(tmp_path / "pi", ONE)) as pi:
             await until(pi, lambda status: status["certificate_until"] > time.time() + 200 * DAY_S)
-            monkeypatch.setattr(process_lifecycle, "MAX_CLOCK_LEAD_S", DAY_S)
+            monkeypatch.setattr(runtime_supervisor, "MAX_CLOCK_LEAD_S", DAY_S)
             await is_restarting.wait()
             assert (await get(pi))["name"] == "pi"
             await until(pi, lambda status: status["certificate_until"] < time.time() + 91 * DAY_S)

@@ -17,6 +17,7 @@ from peer.cli import main
 from peer.daemon.core_event_loop import Driver
 from peer.daemon.process_lifecycle import Daemon
 from peer.daemon.runtime import PeerRuntime
+from peer.daemon.runtime_supervisor import RuntimeSupervisor
 from peer.daemon.software_updater import UpdateAgent
 from peer.feeds.encoder_process import EncoderProcess
 from peer.operations.standing.acceptor import StandingAcceptor
@@ -168,7 +169,7 @@ async def use_every_feature(daemon, url, monkeypatch):
         patch.setattr(StandingAcceptor, "load", lambda self: ["a grant"])
         daemon._server._api.standing_acceptor.start()
     await wait_until(lambda: all(relay["is_connected"] for relay in daemon.status()["relays"]))
-    daemon._runtime.brokers._relay._wall = lambda: time.time() + DAY_S
+    daemon.runtimes.current.brokers._relay._wall = lambda: time.time() + DAY_S
 
 
 def test_every_supervised_loop_is_listed():
@@ -237,7 +238,7 @@ async def check_exit(task, caplog):
 @pytest.mark.parametrize(
     ("name", "owner", "method"),
     [
-        ("clock", Daemon, "_follow_clock"),
+        ("clock", RuntimeSupervisor, "follow_clock"),
         ("runtime", PeerRuntime, "run"),
         ("driver", Driver, "run"),
         ("updates", UpdateAgent, "run"),
@@ -261,7 +262,7 @@ def test_essential_loop_stops_the_daemon(tmp_path, monkeypatch, caplog, name, ow
 
 @pytest.mark.parametrize(
     "replace_runtime",
-    [Daemon.reload, lambda daemon: daemon._enter_network(OTHER, None)],
+    [Daemon.reload, lambda daemon: daemon.network._enter_network(OTHER, None)],
     ids=["reload", "join"],
 )
 def test_daemon_does_not_outlive_its_runtime(tmp_path, monkeypatch, caplog, replace_runtime):

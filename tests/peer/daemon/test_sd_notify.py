@@ -248,9 +248,9 @@ def test_old_identity_is_kept_if_new_one_cannot_be_saved(
 
     async def run_scenario() -> None:
         daemon, task, control = await start_in_process(home)
-        monkeypatch.setattr("peer.daemon.process_lifecycle.save_identity", fail)
+        monkeypatch.setattr("peer.daemon.runtime_supervisor.save_identity", fail)
         with pytest.raises(ControlError, match="No space left"):
-            await daemon._switch_identity(OTHER)
+            await daemon.runtimes.switch_identity(OTHER)
         assert (await get(control))["peer"] == ONE.peer.hex()
         daemon.stop()
         await task

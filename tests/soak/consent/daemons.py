@@ -94,9 +94,9 @@ class DaemonDevice(Device):
     def boot(self):
         super().boot()
         self.daemon = Daemon(self.home, load_config(self.home), SimpleNamespace(list_warnings=list))
-        self.daemon.clock = self
+        self.daemon.runtimes.clock = self
         self.daemon.sources.list_former = self.node.lineage.list_former
-        self.daemon._runtime = self._build_runtime()
+        self.daemon.runtimes.current = self._build_runtime()
         self.node.extensions.get(TaskLifecycle).is_declined = self.daemon.declined.includes
         self._api = Api(self.daemon)
         self._app = self._api.app(TOKEN, Sessions(self.home.path / "sessions.json"))
@@ -150,7 +150,7 @@ class DaemonDevice(Device):
             self._network.start(self._run_in_daemon(job, boots))
 
     async def _run_in_daemon(self, job, boots):
-        self.feed_if(boots, await self.daemon._runtime.jobs.run(job))
+        self.feed_if(boots, await self.daemon.runtimes.current.jobs.run(job))
 
     async def serve(self, method, target, body):
         """Answer one request, and return its status code and body."""

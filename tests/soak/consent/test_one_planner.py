@@ -71,7 +71,7 @@ def describe_outcome(folder, table, create):
         author.type("task", "wait", "trial")
         settings = author.daemon.sources.table(task_id, "trial")
         row = pd.read_csv(sources[0], dtype=str).dropna().iloc[0].drop(target).to_dict()
-        query = author.daemon._active_runtime.jobs.ask_model(task_id, PredictRow(row))
+        query = author.daemon.runtimes.active.jobs.ask_model(task_id, PredictRow(row))
         predicted = network.loop.run_until_complete(query)
     return replace_task(task, created=0), (settings.serving, settings.split_time), predicted
 

@@ -68,7 +68,7 @@ def test_only_a_named_variant_leaves_the_device(sites, tmp_path, options, is_sha
     owner.type("task", "accept", "risk", "--data", source, *options, "--yes")
     sites.network.run(SETTLE_S)
     task = bytes.fromhex(owner.daemon.tasks()[0]["id"])
-    jobs = owner.daemon._active_runtime.jobs
+    jobs = owner.daemon.runtimes.active.jobs
     row = PredictRow({"age": 50, "lab": 0.5, "bmi": 25})
 
     def ask(query, **keywords):
