@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from .. import __version__
 from ..background_loops import list_failing_loops
+from ..core.events import Seconds
 from ..core.overlay.membership_commands import MembershipCommands
 from ..core.software_distribution import Releases
 from ..core.tasks.lifecycle import TaskLifecycle
@@ -65,7 +66,7 @@ class StatusReport:
         ]
         return status
 
-    def _describe_device(self, warnings: list[DeviceWarning], now: float) -> dict[str, Any]:
+    def _describe_device(self, warnings: list[DeviceWarning], now: Seconds) -> dict[str, Any]:
         runtime = self.runtimes.active
         node = runtime.node
         if was_upgraded():

@@ -233,9 +233,8 @@ class AppProtocol(RosterProtocol):
         # kept for one more step.
         actions = self._close_previous_attempt(now)
         self._previous_attempt = attempt
-        self._mark_stragglers(self._list_outstanding(self._find_ready_peers()))
-        for member in attempt.members:
-            self._missed.pop(member, None)
+        self._stragglers.mark(self._list_outstanding(self._find_ready_peers()))
+        self._stragglers.clear(attempt.members)
         self._attempt = None
         self.run.notice = None
         if self._has_withheld_reply:

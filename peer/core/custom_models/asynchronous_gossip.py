@@ -40,6 +40,7 @@ from .gossip_checkpoints import GossipCheckpoints, Training
 from .gossip_replica import STALE_ROUNDS, Replica
 from .metric_averages import merge_metrics, summarize
 from .peer_messaging import Channel
+from .round_status import describe_phase
 from .training_run import CustomRun
 from .weight_anchor import WeightAnchor
 
@@ -153,7 +154,7 @@ class AsynchronousGossip(RoundProtocol):
         if contributor.peer == self.me:
             status = self._build_status()
         if status is not None:
-            return self._describe_phase(status)
+            return describe_phase(status)
         if contributor.has_left:
             return "left"
         if contributor.peer not in self._present:
@@ -538,7 +539,7 @@ class AsynchronousGossip(RoundProtocol):
 
     def _on_model(self, peer: PeerId, part: str, model: Checkpoint) -> bool:
         own = self.run.checkpoint
-        n_participants = len(self._list_participants())
+        n_participants = len(self._missing.list_participants())
         # The devices of a cluster may have started from different weights.
         if own and not self.may_seed and can_merge(own.progress, model.progress, n_participants):
             model = merge_finals(own, model, self.settings.weighting)

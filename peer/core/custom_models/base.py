@@ -4,10 +4,6 @@ deadlines and checkpoints (SPEC 14.2).
 A script is absent, waiting for its turn or training. A protocol consumes the submitted update and
 produces the next checkpoint, after which the script gets another turn. Handlers only record
 changes; `advance` makes all decisions.
-
-A task that nobody trains is *unloaded*: it keeps its progress in memory and its weights only on
-disk. It still announces its status, but takes no step until the weights have been read again.
-Loading them is the same as resuming after a restart.
 """
 
 from __future__ import annotations
@@ -37,8 +33,7 @@ from protocol.messages import Message
 
 from ...consent.grants import Grant
 from ...learning.custom_models.weight_updates import Layout, Update, Weights
-from ...status.task_records import DeviceShare, DeviceState
-from ...status.waits import Progress as WaitProgress
+from ...status.task_records import DeviceShare
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..events import Action, Persist, Seconds, Train
 from ..jobs import ReadCheckpoint, ReleaseMemory
@@ -46,25 +41,21 @@ from ..notifications import RoundCompleted, RoundsFinished, RoundStarted
 from ..overlay.connection_table import Link
 from ..persisted_records import StoreValue
 from ..tasks.owner_decision import OwnerDecision
-from .checkpoints import Checkpoint, SaveSchedule, StoreCheckpoint, is_best_of, make_best_checkpoint
-from .final_merging import list_parts
+from .best_model import BestModel
+from .checkpoints import Checkpoint, SaveSchedule, StoreCheckpoint, make_best_checkpoint
+from .missing_devices import MissingDevices
 from .model_transfers import Transfers
 from .peer_messaging import Channel
+from .round_status import describe_own_share, describe_peers, explain_round_wait
+from .stragglers import Stragglers
 from .training_run import CustomRun
 from .weight_anchor import WeightAnchor
+from .weight_loading import WeightLoading
 
 MIN_TURN_S: Final = 0.03
 """Minimum seconds between turns. A round takes up to nine messages per link, of which four are
 refunded; a peer accepts 200 a second.
 """
-
-UNLOAD_AFTER_S: Final = 10.0
-"""Seconds for which unused weights stay in memory. Neighbours ask for a final model at about the
-same time, and a script that is restarted attaches again soon.
-"""
-
-RETRY_LOAD_S: Final = 30.0
-"""Seconds before a checkpoint is read again after an error, each of which is logged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,28 +97,19 @@ class RoundProtocol(ABC):
         """This device's examples in the last round, if that was an exact weighted mean of all."""
         self._not_before = 0.0
         self._saves = SaveSchedule()
-        self._best: Checkpoint | None = None
-        self._is_best_saved = True
+        self._best = BestModel(run, self.settings.attackers)
         self._replaced: Checkpoint | None = None
         """The final model that another has replaced, until it is stored."""
         self._may_keep_replaced = self.task.app is None
         """False once such a model has been kept. Only the first is this device's own."""
-        self._best_answers: dict[PeerId, Weights | None] = {}
-        """The peers that were asked for the current checkpoint's best model, with their answers."""
         self._has_completed_round = False
         self._is_saved = True
         self._is_stopping = False
-        self._unload_at = math.inf
-        self._load_at = 0.0
-        """The earliest time for reading the checkpoint file, which is never during a read."""
-        self._deferred: dict[tuple[PeerId, str], tuple[Link, Message]] = {}
-        """The requests that wait for the weights to be loaded, by participant and part."""
+        self._loading = WeightLoading()
         self._too_few_examples_in: int | None = None
         """The round in which the last submission was discarded, if it was."""
-        self._finals: set[tuple[PeerId, bytes | None]] = set()
-        """The digests of the final models that this device and the participants have announced."""
-        self._missed: dict[PeerId, int] = {}
-        """The turn in which each straggler missed a deadline."""
+        self._missing = MissingDevices(run, channel)
+        self._stragglers = Stragglers(channel)
         self._deadline: tuple[object, float] | None = None
         self._waiting_for: Wait | None = None
         self._announce_training_at = 0.0
@@ -188,8 +170,8 @@ class RoundProtocol(ABC):
         private rows from that checkpoint. All earlier arrays are dropped.
         """
         self.published = None
-        self._best = None
-        self._best_answers.clear()
+        self._best.model = None
+        self._best.forget_answers()
 
     def _list_private_rows(self) -> list[Weights]:
         """Return the arrays that are stored with the latest checkpoint and never sent."""
@@ -204,9 +186,7 @@ class RoundProtocol(ABC):
 
     def _take_unsaved_best(self) -> Checkpoint | None:
         """Return the best model if it has changed since the last call."""
-        best = None if self._is_best_saved else self._best
-        self._is_best_saved = True
-        return best
+        return self._best.take_unsaved()
 
     def _list_best_sources(self) -> list[PeerId]:
         """Return the peers to ask for the best model, if this device has missed it (SPEC 14.4.3).
@@ -214,35 +194,14 @@ class RoundProtocol(ABC):
         It asks after a restart and at the end. In between, a slow device would double its
         downloads for models that are soon surpassed.
         """
-        checkpoint = self.run.checkpoint
-        if checkpoint is None or checkpoint.progress.best is None or not self.run.is_active:
-            return []
         is_due = self._is_finished or not self._has_completed_round
-        if not is_due or is_best_of(self._best, checkpoint.progress):
+        if not is_due or not self.run.is_active:
             return []
-        return [
-            peer
-            for peer in self.channel.links
-            if peer not in self._best_answers and self.transfers.is_available(peer)
-        ]
+        return self._best.list_sources(self.channel.links, self.transfers)
 
     def _accept_best(self, peer: PeerId, model: Checkpoint) -> bool:
         """Keep a downloaded best model, or return False if it is not the one that is missing."""
-        checkpoint = self.run.checkpoint
-        if checkpoint is None or not is_best_of(model, checkpoint.progress):
-            return False
-        weights = model.state[0]
-        self._best_answers[peer] = weights
-        answers = [each for each in self._best_answers.values() if each is not None]
-        # One of the peers that agree must be honest. Their weights may differ by rounding.
-        agreeing = [
-            each for each in answers if each is weights or np.allclose(each, weights, atol=1e-6)
-        ]
-        if len(agreeing) <= self.settings.attackers:
-            return False
-        self._best = model
-        self._is_best_saved = False
-        return True
+        return self._best.accept(peer, model)
 
     def _list_omitted(self, participants: set[PeerId]) -> set[PeerId]:
         """Return those of the `participants` whose updates the checkpoint is known to lack."""
@@ -263,29 +222,10 @@ class RoundProtocol(ABC):
 
     def list_devices(self) -> list[DeviceShare]:
         """Describe this device and the connected participants. Only its own share is known."""
-        name = self.channel.context.view.name
-        history = self.run.checkpoint.progress.history if self.run.checkpoint else ()
-        examples = None
-        share = None
-        if history and self._counted_examples:
-            examples = self._counted_examples
-            share = 1 / history[-1].devices
-            if self.settings.weighting == "examples":
-                share = min(self._counted_examples / history[-1].examples, 1.0)
-        state = self._describe_phase(self._build_status())
-        seconds = self._took_ms / 1000 or None
-        devices = [DeviceShare(name(self.me), state, seconds, None, examples, share)]
-        for peer, status in self.channel.peers.items():
-            state = "late" if peer in self._missed else self._describe_phase(status)
-            seconds = status.took_ms / 1000 or None
-            devices.append(DeviceShare(name(peer), state, seconds, None, None, None))
-        return devices
-
-    @staticmethod
-    def _describe_phase(status: RunStatus) -> DeviceState:
-        if status.phase == "idle":
-            return "idle"
-        return "finished" if status.phase == "finished" else "training"
+        own = describe_own_share(
+            self.run, self.channel, self._build_status(), self._counted_examples
+        )
+        return [own, *describe_peers(self.channel, self._stragglers.turns)]
 
     @property
     def may_seed(self) -> bool:
@@ -373,7 +313,7 @@ class RoundProtocol(ABC):
         if self.run.is_unloaded and isinstance(message, ModelRequest | PayloadRequest):
             self.channel.refresh(now)
             if message.offset == 0 and self.channel.is_usable(link):
-                self._deferred[link.peer, message.part] = (link, message)
+                self._loading.deferred[link.peer, message.part] = (link, message)
                 self.due = now
                 return []
         return self.on_message(link, message, now)
@@ -397,7 +337,11 @@ class RoundProtocol(ABC):
 
     def _get_model(self, part: str) -> Checkpoint | None:
         """Return the model that a neighbour's request for `part` downloads, if there is one."""
-        models = {"checkpoint": self.run.checkpoint, "update": self.published, "best": self._best}
+        models = {
+            "checkpoint": self.run.checkpoint,
+            "update": self.published,
+            "best": self._best.model,
+        }
         return models.get(part)
 
     def on_chunk(self, peer: PeerId, xid: bytes, data: bytes, now: Seconds) -> list[Action] | None:
@@ -450,7 +394,9 @@ class RoundProtocol(ABC):
             self.update = self.published = None
         self.due = min(self.due, self.transfers.next_deadline)
         # The status goes first, because a peer serves only the participants that it knows.
-        actions = self._announce(now) + self._compare_finals() + self._save(now) + actions
+        status = self._announce(now)
+        finals = self._missing.compare_finals() if self._is_finished else []
+        actions = status + finals + self._save(now) + actions
         return actions + self._load_or_unload(now)
 
     def _fetch_best(self, now: Seconds) -> list[Action]:
@@ -458,7 +404,7 @@ class RoundProtocol(ABC):
         if not sources:
             return []
         peer = self.random.choice(sources)
-        self._best_answers[peer] = None
+        self._best.note_request(peer)
         return self.transfers.request(peer, "best", now)
 
     def _announce(self, now: Seconds) -> list[Action]:
@@ -562,62 +508,23 @@ class RoundProtocol(ABC):
         self.due = min(self.due, self._deadline[1])
         return has_passed
 
-    def _mark_stragglers(self, peers: Iterable[PeerId]) -> None:
-        self._missed |= {
-            peer: self.channel.peers[peer].turn for peer in peers if peer in self.channel.peers
-        }
-
     def _list_awaited(self) -> list[PeerId]:
-        """Return the peers whose updates the round should wait for. Stragglers are excluded until
-        they train fast enough again.
-        """
-        peers = self.channel.peers
-        punctual_ms = [status.took_ms for peer, status in peers.items() if peer not in self._missed]
-        usual_ms = max([self._took_ms, *punctual_ms])
-        limit_ms = usual_ms + 1000 * self.settings.deadline
-        active = [
-            peer
-            for peer, status in peers.items()
-            if status.phase != "finished" and (status.phase != "idle" or self._round == 0)
-        ]
-        return [
-            p
-            for p in active
-            if p not in self._missed
-            or (self._missed[p] != peers[p].turn and peers[p].took_ms <= limit_ms)
-        ]
+        """Return the peers whose updates the round should wait for."""
+        return self._stragglers.list_awaited(self._took_ms, self.settings.deadline, self._round)
 
     def _explain_wait(self, n_ready: int, outstanding: Iterable[bytes]) -> None:
-        channel = self.channel
-        idle = {peer for peer, status in channel.peers.items() if status.phase == "idle"}
-        busy = set(outstanding) - idle
-        absent: set[PeerId] = set()
-        if len(channel.peers) + 1 < self._quorum:
-            absent = channel.context.view.neighbours.keys() - channel.peers.keys()
-        grant = channel.context.gate.grant(self.run)
-        excluded = absent.difference(grant.only) if grant and grant.only else set()
-        progress = None
-        if n_ready < self._quorum:
-            progress = WaitProgress(n_ready, self._quorum)
-        self._waiting_for = None
-        if progress or busy or idle or absent:
-            self._waiting_for = Wait(
-                WaitCause.ROUND,
-                channel.list_names(busy),
-                progress=progress,
-                paused=channel.list_names(idle),
-                offline=channel.list_names(absent - excluded),
-                excluded=channel.list_names(excluded),
-                cluster=self.run.cluster or None,
-                detail=self._round_label,
-            )
+        self._waiting_for = explain_round_wait(
+            self.run, self.channel, n_ready, self._quorum, outstanding, self._round_label
+        )
 
     # Weights in memory
 
     @property
     def _needs_weights(self) -> bool:
         """True if a script, a transfer or the training of a neighbour may use the weights."""
-        if self.script != "absent" or self.update or self._deferred or self.transfers.downloads:
+        if self.script != "absent" or self.update:
+            return True
+        if self._loading.deferred or self.transfers.downloads:
             return True
         return self.run.is_active and any(map(self._has_work_with, self.channel.peers.values()))
 
@@ -628,15 +535,12 @@ class RoundProtocol(ABC):
         return status.phase != "idle"
 
     def _load_or_unload(self, now: Seconds) -> list[Action]:
-        if self._needs_weights:
-            self._unload_at = now + UNLOAD_AFTER_S
-            if not self.run.is_unloaded or not self._has_reached(self._load_at, now):
-                return []
-            self._load_at = math.inf
+        step = self._loading.advance(self._needs_weights, self.run.is_unloaded, now)
+        if step == "load":
             return [Train(self.run.task_id, ReadCheckpoint())]
-        if self.run.is_unloaded or not self._has_reached(self._unload_at, now):
+        if step != "unload":
+            self.due = min(self.due, step)
             return []
-        self._unload_at = math.inf
         # Unloading can change the status.
         self.due = now
         return [*self._unload(now), Train(self.run.task_id, ReleaseMemory())]
@@ -655,7 +559,7 @@ class RoundProtocol(ABC):
     def on_load_failed(self, now: Seconds) -> None:
         """Try again later. The file may be intact, as when memory was short."""
         self.run.notice = "the checkpoint could not be read; see the daemon's log"
-        self._load_at = now + RETRY_LOAD_S
+        self._loading.on_failed(now)
         self.due = now
 
     def on_loaded(
@@ -667,8 +571,7 @@ class RoundProtocol(ABC):
         the stored best model and `anchored` the absence anchor, unless they are missing or old.
         """
         self.run.notice = None
-        self._load_at = now
-        self._unload_at = now + UNLOAD_AFTER_S
+        requests = self._loading.on_loaded(now)
         self.due = now
         checkpoint = self.run.checkpoint
         # The owner may have erased the model in the meantime.
@@ -680,12 +583,11 @@ class RoundProtocol(ABC):
                 anchor.restore(anchored)
             # Asynchronous gossip names its best model, and stores it among the private rows.
             if best is not None and progress.best is not None and progress.best_digest is None:
-                self._best = make_best_checkpoint(progress.best, progress.digest, best)
+                self._best.model = make_best_checkpoint(progress.best, progress.digest, best)
         actions = []
-        for link, request in self._deferred.values():
+        for link, request in requests:
             if link.id in self.channel.extension.links:
                 actions += self.on_message(link, request, now)
-        self._deferred.clear()
         return actions
 
     # Checkpoints
@@ -715,11 +617,11 @@ class RoundProtocol(ABC):
     def _set_checkpoint(self, checkpoint: Checkpoint) -> None:
         if self.run.checkpoint is None:
             # The owner may have erased the model from which it came.
-            self._best = None
+            self._best.model = None
         elif self._is_finished and self._may_keep_replaced:
             self._may_keep_replaced = False
             self._replaced = Checkpoint(self.run.checkpoint.progress, self.run.checkpoint.state[:1])
-        self._best_answers.clear()
+        self._best.forget_answers()
         self.run.checkpoint, self._is_saved, self._deadline = checkpoint, False, None
         self._turn += 1
         if self._is_finished:
@@ -754,73 +656,14 @@ class RoundProtocol(ABC):
         if self._replaced is not None:
             files.insert(0, StoreCheckpoint(self.run.task_id, "replaced", self._replaced))
             self._replaced = None
-        write = Persist((*files, *self._list_private_values(), *self._record_missing()))
+        omitted = self._list_omitted(self._missing.list_participants())
+        write = Persist((*files, *self._list_private_values(), *self._missing.record(omitted)))
         if self._is_finished:
             return [write, RoundsFinished(self.task.name, round=self._round)]
         return [write]
 
-    def _record_missing(self) -> list[StoreValue]:
-        """Update the run's `missing` devices, and return the request to store any change."""
-        omitted = self._list_omitted(self._list_participants()) | self._list_finished_apart()
-        return self._set_missing(tuple(self.channel.list_names(omitted)))
-
-    def _list_participants(self) -> set[PeerId]:
-        """Return the devices that are known to train this model, including this one."""
-        channel = self.channel
-        participants = {self.me, *channel.peers}
-        # The cluster of a device that is offline is unknown.
-        if not self.run.cluster and not any(each.cluster for each in channel.received.values()):
-            participants.update(channel.context.view.list_participants(self.run.task_id))
-        return participants
-
-    def _compare_finals(self) -> list[Action]:
-        """Add the devices that have finished with another model to the run's `missing` ones."""
-        # Apps have no common digest, and noise can end one line of models at several points.
-        if not self._is_finished or self.task.app is not None or self.settings.is_private:
-            return []
-        self._finals.add((self.me, self._digest))
-        statuses = self.channel.peers.items()
-        self._finals |= {(peer, each.digest) for peer, each in statuses if each.phase == "finished"}
-        names = {*self.run.missing, *self.channel.list_names(self._list_finished_apart())}
-        records = self._set_missing(tuple(sorted(names)))
-        return [Persist(tuple(records))] if records else []
-
-    def _list_finished_apart(self) -> set[PeerId]:
-        """Return the devices whose final model, from across a partition, this one lacks."""
-        if self.run.checkpoint is None:
-            return set()
-        parts = list_parts(self.run.checkpoint.progress)
-        apart = {peer for peer, digest in self._finals if digest not in parts}
-        if not apart:
-            return set()
-        history = self.run.checkpoint.progress.history
-        devices = self._list_participants() | {peer for peer, _ in self._finals}
-        # Devices that miss the total of the last round repeat it, although the model holds them.
-        if history and history[-1].devices >= len(devices):
-            return set()
-        return apart
-
-    def _set_missing(self, missing: tuple[str, ...]) -> list[StoreValue]:
-        if missing == self.run.missing:
-            return []
-        self.run.missing = missing
-        key = f"missing/{self.run.task_id.hex()}"
-        return [StoreValue(CUSTOM, key, "\n".join(missing).encode())]
-
-    def _keep_if_best(self, progress: Progress) -> None:
-        """Keep the current weights as the best model if the training history `progress` reports a
-        new best metric. They are stored with the next checkpoint.
-        """
-        checkpoint = self.run.checkpoint
-        if checkpoint is None or progress.best is None or progress.best is checkpoint.progress.best:
-            return
-        weights = checkpoint.state[0].copy()  # The round changes them in place.
-        self._best = make_best_checkpoint(progress.best, checkpoint.progress.digest, weights)
-        self._is_best_saved = False
-
     def _complete_round(self, checkpoint: Checkpoint, punctual: Iterable[PeerId]) -> list[Action]:
-        for peer in punctual:
-            self._missed.pop(peer, None)
+        self._stragglers.clear(punctual)
         if self._round == 0:
             # The wait for the other devices does not count as time trained.
             self._saves = SaveSchedule()

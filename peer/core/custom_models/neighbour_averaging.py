@@ -165,7 +165,7 @@ class MixingProtocol(RoundProtocol):
         for peer in pull.progress:
             self.channel.context.view.record_exchange(peer)
         checkpoint = Checkpoint(progress, self._combine(pull.models, before.state[0]))
-        self._keep_if_best(progress)
+        self._best.keep_if_best(progress)
         return self._complete_round(checkpoint, pull.progress.keys() & self._list_awaited())
 
     def _combine(self, models: list[Weights], centre: Weights) -> Weights:
@@ -260,7 +260,7 @@ class MixingProtocol(RoundProtocol):
             if peer not in current and self.transfers.is_available(peer)
         ]
         if self._has_deadline_passed(has_quorum, now) and has_quorum:
-            self._mark_stragglers(outstanding)
+            self._stragglers.mark(outstanding)
             outstanding = []
         self._explain_wait(len(current) + 1, outstanding)
         return current if has_quorum and not outstanding else []

@@ -146,7 +146,8 @@ class RosterProtocol(RoundProtocol):
         return {
             peer: s
             for peer, s in peers
-            if (s.phase, s.digest) == ("ready", self._digest) and self._missed.get(peer) != s.turn
+            if (s.phase, s.digest) == ("ready", self._digest)
+            and self._stragglers.turns.get(peer) != s.turn
         }
 
     def _find_invitation(self) -> Roster | None:
@@ -190,7 +191,7 @@ class RosterProtocol(RoundProtocol):
         if self._has_deadline_passed(has_quorum, now) and (
             has_quorum or len(self._draw_sample()) <= len(self._list_awaited())
         ):
-            self._mark_stragglers(
+            self._stragglers.mark(
                 [*outstanding, *(peer for peer, status in ready.items() if status.roster)]
             )
             self.due, outstanding = now, []
@@ -231,7 +232,7 @@ class RosterProtocol(RoundProtocol):
         # Members that are alive announce a new turn when they give up, which leaves only the silent
         # ones marked.
         peers = self.channel.peers
-        self._mark_stragglers(
+        self._stragglers.mark(
             p
             for p in attempt.members
             if p in peers and (peers[p].roster == attempt.roster or now >= attempt.expires_at)

@@ -171,10 +171,10 @@ class SynchronousProtocol(RosterProtocol):
         assert attempt.result is not None
         assert self.run.checkpoint is not None
         (progress, mean), before = attempt.result, self.run.checkpoint
-        self._keep_if_best(progress)
+        self._best.keep_if_best(progress)
         state = before.state.copy() if before.readers else before.state
         apply_precise_step(self.layout, self.settings, state, mean, progress)
-        self._mark_stragglers(self._list_outstanding(self._find_ready_peers()))
+        self._stragglers.mark(self._list_outstanding(self._find_ready_peers()))
         self._attempt = self.update = self.run.notice = None
         for member in attempt.members:
             self.channel.context.view.record_exchange(member)

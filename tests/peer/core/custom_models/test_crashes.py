@@ -7,7 +7,7 @@ a zero in the final model, and a repeated one a two.
 import numpy as np
 import pytest
 
-from peer.core.custom_models import base
+from peer.core.custom_models import weight_loading
 from peer.core.custom_models.checkpoints import is_best_of
 from scenarios.sim.custom_models import Script
 from scenarios.sim.inputs_and_results import Fault
@@ -109,11 +109,11 @@ def test_best_model_is_fetched_before_the_task_ends():
     run = finish(build_counting(3, crash(1), seconds=3.5, monitor="loss", **SYNCHRONOUS))
     protocol = run.get_protocol(run.hosts[1])
     assert not protocol.run.checkpoint.progress.stopped
-    assert protocol._best.state.sum() == pytest.approx(BEST)
+    assert protocol._best.model.state.sum() == pytest.approx(BEST)
 
 
 def test_device_that_returns_after_the_end_fetches_the_best_model_from_a_file(monkeypatch):
-    monkeypatch.setattr(base, "UNLOAD_AFTER_S", 0.5)
+    monkeypatch.setattr(weight_loading, "UNLOAD_AFTER_S", 0.5)
     run = build_counting(4, crash(3, until_s=11), seconds=14, monitor="loss", **SYNCHRONOUS)
     were_unloaded = []
     for host in run.hosts[:3]:
@@ -125,6 +125,6 @@ def test_device_that_returns_after_the_end_fetches_the_best_model_from_a_file(mo
 
 def test_robust_device_takes_no_best_model_on_the_word_of_one_peer():
     run = build_counting(3, crash(1), monitor="loss", **ROBUST)
-    run.queue.at(CRASH_S, lambda: run.get_protocol(run.hosts[0])._best.state.fill(9))
+    run.queue.at(CRASH_S, lambda: run.get_protocol(run.hosts[0])._best.model.state.fill(9))
     finish(run)
     assert not is_best_of(get_checkpoint(run, 1, "best"), get_checkpoint(run, 1).progress)

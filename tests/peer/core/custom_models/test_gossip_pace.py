@@ -313,7 +313,7 @@ def test_final_model_of_all_devices_lacks_none_that_repeated_the_last_round(prot
     scripts = [Script(lambda w, k=k: (w + 1 + k, {}), seconds=0.1 + 0.003 * k) for k in range(4)]
     faults = [Fault(cut_at, "one_way", (host,), 60.0)]
     run = simulate(scripts, protocol=protocol, rounds=4, deadline=1, faults=faults, seconds=100)
-    announced = run.get_protocol(run.hosts[0])._finals
+    announced = run.get_protocol(run.hosts[0])._missing._finals
     assert len({digest for _, digest in announced}) == 2
     assert get_checkpoint(run, 0).progress.history[-1].devices == 4
     assert list_missing(run) == [()] * 4

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from peer.core import events as ev
-from peer.core.custom_models import base
+from peer.core.custom_models import weight_loading
 from peer.core.custom_models.checkpoints import SaveSchedule, StoreCheckpoint
 from peer.core.custom_models.training_run import estimate_memory
 from peer.core.jobs import JobFailed, ReadCheckpoint
@@ -29,7 +29,7 @@ PROTOCOLS = [
 
 @pytest.fixture(autouse=True)
 def _unload_soon(monkeypatch):
-    monkeypatch.setattr(base, "UNLOAD_AFTER_S", 0.5)
+    monkeypatch.setattr(weight_loading, "UNLOAD_AFTER_S", 0.5)
 
 
 def set_attached(run, at, is_attached, hosts=None):
@@ -146,7 +146,7 @@ def test_unloading_an_interrupted_task_does_not_change_its_result(settings, monk
     run.queue.at(2.9, lambda: held.extend(list_held_buffers(run, run.hosts[0])))
     finish(run)
     assert held == []
-    monkeypatch.setattr(base, "UNLOAD_AFTER_S", 60)
+    monkeypatch.setattr(weight_loading, "UNLOAD_AFTER_S", 60)
     expected = get_weight(finish(build_interrupted(settings, seconds=10)))
     assert get_checkpoint(run, 0).progress.stopped
     assert get_weight(run) == pytest.approx(expected, abs=0.02)
@@ -155,7 +155,7 @@ def test_unloading_an_interrupted_task_does_not_change_its_result(settings, monk
 @pytest.mark.parametrize("settings", PROTOCOLS[:2])
 @pytest.mark.parametrize("is_lost", [True, False])
 def test_training_goes_on_after_a_checkpoint_could_not_be_read(settings, is_lost, monkeypatch):
-    monkeypatch.setattr(base, "RETRY_LOAD_S", 0.5)
+    monkeypatch.setattr(weight_loading, "RETRY_LOAD_S", 0.5)
     run = build_interrupted(settings, seconds=12)
     host = run.hosts[1]
     run_job = host._run_job
