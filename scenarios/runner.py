@@ -170,8 +170,6 @@ def _build_checked_world(cell: Cell, seed: int, on: RunBackend) -> World:
             "A scenario with [model] or [algorithm] runs only in the simulator.",
             "omit --on, or use chinwag rehearse for real daemons",
         )
-    if on != "sim" and (cell.metric is not None or cell.protocol.use != "shared"):
-        raise ScenarioError("metric and use apply only to the simulator.", "omit --on")
     if on != "sim" and cell.peers.view is not None:
         raise ScenarioError("[peers] view applies only to the simulator.", "omit --on")
     world = build_world(cell, seed)

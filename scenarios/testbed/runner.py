@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from peer.client import subprocesses
 from peer.client.literal_acceptance import accept_literally
+from peer.core.events import TaskId
 from peer.drafting.task_request import NewColumn
 from peer.home.config import Config, Home, PeerTable, TaskTable, save_config, save_identity
 from peer.learning.differential_privacy.feature_scaling import list_declared_ranges
@@ -44,6 +45,7 @@ from ..task_builder import list_initial_sleepers, to_request
 from .api_proxy import DeviceControl
 from .devices import WAIT_TIMEOUT_S, Device, ProcessHost, admitted, founded
 from .monitor import RunMonitor
+from .served_scores import ServedScores
 
 TASK: Final = "scenario"
 
@@ -192,6 +194,9 @@ class _Testbed:
         self._first_skipped_s = math.inf
         self.statuses: list[dict[str, Any]] = [{} for _ in self.devices]
         self.samples: list[Sample] = []
+        is_reported = world.scorer.metric is None and world.variant == "shared"
+        self._served = None if is_reported else ServedScores(world)
+        """The scores of the samples, unless a daemon's status has them."""
         self._expected_up: set[int] = set()
         self._never_woken = list_initial_sleepers(world)
         """The devices that are off from the start. They must not contribute before they first wake,
@@ -275,6 +280,10 @@ class _Testbed:
         checked = self.monitor.finish(
             self.ended, lambda: [list(self._read_log(k)) for k in range(len(self.devices))]
         )
+        alone = [status.get("alone") for status in self.statuses]
+        if self._served is not None:
+            self.samples = [self._served.score(sample) for sample in self.samples]
+            alone = [self._served.score_alone(k) for k in range(len(self.devices))]
         last = self.samples[-len(self.devices) :]
         peers = [
             {
@@ -282,9 +291,9 @@ class _Testbed:
                 "exchanges": sample.exchanges,
                 "bytes_sent": sample.bytes_sent,
                 "score": sample.score,
-                "alone": status.get("alone"),
+                "alone": alone_score,
             }
-            for plan, sample, status in zip(self.world.peers, last, self.statuses, strict=True)
+            for plan, sample, alone_score in zip(self.world.peers, last, alone, strict=True)
         ]
         verdicts = {
             "running": self._died[0] if self._died else HOLDS,
@@ -433,9 +442,13 @@ class _Testbed:
         else:
             sent = self.lan.bytes_sent()
         for k, status in enumerate(self.statuses):
-            self.samples.append(
-                Sample(round(now, 3), k, status.get("exchanges", 0), sent[k], status.get("now"))
+            sample = Sample(
+                round(now, 3), k, status.get("exchanges", 0), sent[k], status.get("now")
             )
+            self.samples.append(sample)
+            if self._served is not None and status:
+                task_id = TaskId(bytes.fromhex(self.task))
+                self._served.record_model(sample, self.devices[k].saved(), task_id)
         self.monitor.sample(now)
 
     def _has_enough_exchanges(self) -> bool:
@@ -506,6 +519,8 @@ class _Testbed:
                     changed = fault.rows or rows.take(np.arange(row_count))
                     _write_csv(self._csv(k), changed, self.world.classes)
                     self.monitor.record_rows(k, changed)
+                    if self._served is not None:
+                        self._served.record_rows(k, changed)
                 case "approve" if (
                     self.devices[k].is_up and self.clients[k].get("/approvals")["approvals"]
                 ):

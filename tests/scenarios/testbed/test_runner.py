@@ -79,6 +79,20 @@ def test_loopback_daemons_reach_pooled_model(tmp_path: Path, monkeypatch) -> Non
     ), "it crashed and came back"
 
 
+@pytest.mark.slow
+def test_daemons_are_scored_by_the_chosen_metric_and_variant(tmp_path, monkeypatch):
+    monkeypatch.setattr(_Testbed, "_has_enough_exchanges", has_settled_after_restart)
+    text = THREE.replace("seeds = [1]", 'seeds = [1]\nmetric = "log_loss"')
+    scenario = parse(text + '[protocol]\nuse = "personalized"\n', "three")
+    [real] = runner.run(scenario, tmp_path / "real", on="processes").cells
+    [simulated] = runner.run(scenario, tmp_path / "simulated").cells
+    assert real.metric == "log_loss"
+    for daemon, peer in zip(real.peers, simulated.peers, strict=True):
+        assert daemon.score == pytest.approx(peer.score, rel=1e-4)
+        assert daemon.alone == peer.alone
+    assert len({peer.score for peer in real.peers}) == 3
+
+
 @pytest.mark.parametrize(
     ("more", "what"),
     [
