@@ -34,6 +34,11 @@ class Graph:
     nodes: tuple[str, ...] = ()
     """The name of each peer's node."""
 
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The nodes, unless they are only numbered."""
+        return () if _are_numbers(self.nodes) else self.nodes
+
 
 def is_edge_list(value: Any) -> bool:
     """Return True if `value` is a list of edges, each of which starts with two node labels."""
@@ -94,14 +99,15 @@ def list_networkx_edges(graph: Any, release: Release | None = None) -> list[list
         nodes = sorted(graph.nodes)
     except TypeError:  # The labels have different types.
         nodes = sorted(graph.nodes, key=str)
-    if any(isinstance(node, str) for node in nodes):
+    is_named = all(isinstance(node, str) for node in nodes) and not _are_numbers(nodes)
+    if not is_named and any(isinstance(node, str) for node in nodes):
         nodes = [nodes[index] for index in order_names(list(map(str, nodes)), release)]
         for warning in warn_of_order("The nodes of a graph", list(map(str, nodes))):
             warnings.warn(warning, stacklevel=1)
-    numbers = {node: number for number, node in enumerate(nodes)}
+    labels = {node: node if is_named else number for number, node in enumerate(nodes)}
     edges = []
     for first, second, weight in graph.edges(data="weight"):
-        edge = [numbers[first], numbers[second]]
+        edge = [labels[first], labels[second]]
         if weight not in (None, 1):
             edge.append(weight)
         edges.append(edge)

@@ -243,7 +243,8 @@ def list_run_warnings(scenario: ScenarioFile, results: Results) -> list[str]:
             )
     for cell, result in runs:
         warnings += _warn_of_run(cell, result)
-        warnings += warn_of_order(f"The {cell.data.partition}", result.sites)
+        if cell.data.partition in ("files", "sites", "logs"):
+            warnings += warn_of_order(f"The {cell.data.partition}", result.sites)
     return list(dict.fromkeys(warnings))
 
 

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Sequence
 from peer.text.formatting import format_list
 
 from .cells import ScenarioError
+from .edge_lists import Graph
+from .topology import Pairs, sort_edges
 
 
 def name_peers(count: int) -> list[str]:
@@ -35,3 +37,21 @@ def find_peers(
             )
         indices.append(index)
     return tuple(indices)
+
+
+def place_edges(graph: Graph, sites: Sequence[str]) -> Pairs:
+    """Return a graph's edges between the indices of the peers.
+
+    The nodes become peers in their order, unless that puts one that is named like a site in the
+    place of another. Each must then name its peer, or `ScenarioError` is raised.
+    """
+    places = {site.casefold(): index for index, site in enumerate(sites)}
+    if all(places.get(name.casefold(), k) == k for k, name in enumerate(graph.names)):
+        return graph.edges
+    references = [int(n) if n.isdecimal() and n not in sites else n for n in graph.nodes]
+    peers = find_peers(references, graph.n_peers, sites, "[peers] topology")
+    for node, peer in zip(graph.nodes, peers, strict=True):
+        if peers.count(peer) > 1:
+            raise ScenarioError(f"[peers] topology: {node!r} and another node name the same peer.")
+    edges = {(peers[first], peers[second]) for first, second in graph.edges}
+    return tuple(sorted(edges)) if graph.is_directed else sort_edges(edges)

@@ -36,7 +36,7 @@ from .cells import RETRY_HINT, Cell, Functions, ScenarioError, ScenarioFile, der
 from .datasets import Dataset, concatenate_rows, load_dataset
 from .edge_lists import Graph, is_edge_list, load_graph
 from .experiments.forecasts import load_logs
-from .peer_names import find_peers, index_names, name_peers
+from .peer_names import find_peers, index_names, name_peers, place_edges
 from .release_defaults import UNSTATED_RELEASE, Release, parse_release, restore_defaults
 from .settings import LIST_SETTINGS, TABLES, Data, Expectation, ScenarioHeader, ScheduledFault
 from .settings_validation import (
@@ -528,6 +528,8 @@ def build_world(cell: Cell, seed: int) -> World:
     network = cell.network
     protocol = cell.protocol
     sites = partitioned.sites
+    if not sites and cell.graph is not None:
+        sites = cell.graph.names
     roles = assign_peer_roles(cell, count, sites=sites)
     plans = tuple(
         PeerPlan(
@@ -541,7 +543,7 @@ def build_world(cell: Cell, seed: int) -> World:
         )
         for k, name in enumerate(name_peers(count))
     )
-    pairs = _build_edges(cell, count, seed)
+    pairs = _build_edges(cell, count, sites, seed)
     plans, faults = apply_script(plans, _schedule_faults(cell, count, sites, seed))
     if cell.data.grows_every_s is not None:
         plans, appends = schedule_growth(
@@ -603,9 +605,9 @@ def _list_compared_groups(
     return {name: learners & roles.get(name, learners) for name in names}
 
 
-def _build_edges(cell: Cell, count: int, seed: int) -> topology.Pairs | None:
+def _build_edges(cell: Cell, count: int, sites: Sequence[str], seed: int) -> topology.Pairs | None:
     if cell.graph is not None:
-        return cell.graph.edges
+        return place_edges(cell.graph, sites)
     peers = cell.peers
     try:
         return topology.build_graph(

@@ -28,8 +28,8 @@ def begin_fault(environment: Environment, fault: Fault) -> None:
         links.raise_barrier(barrier)
         recoveries.append(partial(links.lift_barrier, barrier))
     elif fault.kind == "slow_link":
-        links.model.limit_uplinks(fault.peers, fault.value)
-        recoveries.append(partial(links.model.limit_uplinks, fault.peers, None))
+        links.model.limit_hosts(fault.peers, fault.value)
+        recoveries.append(partial(links.model.limit_hosts, fault.peers, None))
     elif fault.kind == "cut":
         links.break_links(set(fault.peers), 1.0 if fault.value is None else fault.value)
     else:

@@ -96,7 +96,7 @@ class MessageLinks:
         # does not wait for the models that go to other peers.
         has_payload = size_bytes > HEADER_BYTES
         departure = self.model.reserve_bandwidth(
-            source, size_bytes, self._queue.now, channel.sent_until, uses_uplink=has_payload
+            source, target, size_bytes, self._queue.now, channel.sent_until, is_queued=has_payload
         )
         channel.sent_until = departure
         delay_s = self.model.draw_retransmission_delay(size_bytes)

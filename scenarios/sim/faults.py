@@ -65,10 +65,8 @@ class FaultInjector:
                 fault, lambda: run.network.split_networks(frozenset(run.world.elsewhere))
             )
         elif fault.kind == "slow_link":
-            run.network.model.limit_uplinks(fault.peers, fault.value)
-            self._schedule_recovery(
-                fault, lambda: run.network.model.limit_uplinks(fault.peers, None)
-            )
+            run.network.model.limit_hosts(fault.peers, fault.value)
+            self._schedule_recovery(fault, lambda: run.network.model.limit_hosts(fault.peers, None))
         elif fault.kind == "cut":
             run.network.break_links(fault.peers, 1.0 if fault.value is None else fault.value)
         else:

@@ -98,7 +98,7 @@ class Fault:
     one_way      Traffic from these peers to the others is blocked; the reverse direction works.
     clog         All outgoing traffic is queued and then released in a burst.
     slow_cpu     The CPU speed is multiplied by `value`.
-    slow_link    The peers send at most `value` bytes per second.
+    slow_link    The peers send and receive at most `value` bytes per second.
     clock_jump   The clock is permanently shifted by `value` seconds.
     clock_drift  The clock runs fast by the fraction `value`.
     full_disk    The daemon stops at its next write and restarts at `until`.

@@ -31,34 +31,42 @@ class LinkModel:
         self._seed = random.getrandbits(64)
         self._pair_factors: dict[tuple[int, int], float] = {}
         self._uplink_free_at: dict[int, float] = {}
-        self._uplink_limits: dict[int, float | None] = {}
+        self._downlink_free_at: dict[int, float] = {}
+        self._limits: dict[int, float | None] = {}
 
-    def limit_uplinks(self, hosts: Iterable[int], bytes_per_s: float | None) -> None:
-        """Replace the upload bandwidth of some hosts, or with None restore it."""
-        self._uplink_limits |= dict.fromkeys(hosts, bytes_per_s)
+    def limit_hosts(self, hosts: Iterable[int], bytes_per_s: float | None) -> None:
+        """Replace the bandwidth of some hosts in each direction, or with None restore it."""
+        self._limits |= dict.fromkeys(hosts, bytes_per_s)
 
     def reserve_bandwidth(
         self,
         source: int,
+        target: int,
         size_bytes: int,
         now: float,
         link_free_at: float,
         *,
-        uses_uplink: bool = True,
+        is_queued: bool = True,
     ) -> float:
         """Queue a write, and return the time at which its last byte leaves `source`.
 
         The write waits for the earlier writes of `source` on all its links, and for its own link,
-        which is busy until `link_free_at`. The slower of the two bandwidths sets its duration.
+        which is busy until `link_free_at`. It also waits for the earlier writes to a `target`
+        with a limit. The slowest of these bandwidths sets its duration.
         """
         conditions = self._conditions
         start = now
         end = now
-        uplink_bytes_per_s = self._uplink_limits.get(source) or conditions.uplink_bytes_per_s
-        if uplink_bytes_per_s is not None and uses_uplink:
+        uplink_bytes_per_s = self._limits.get(source) or conditions.uplink_bytes_per_s
+        if uplink_bytes_per_s is not None and is_queued:
             start = max(now, self._uplink_free_at.get(source, 0.0))
             end = start + size_bytes / uplink_bytes_per_s
             self._uplink_free_at[source] = end
+        downlink_bytes_per_s = self._limits.get(target)
+        if downlink_bytes_per_s is not None and is_queued:
+            received_from = max(start, self._downlink_free_at.get(target, 0.0))
+            self._downlink_free_at[target] = received_from + size_bytes / downlink_bytes_per_s
+            end = max(end, self._downlink_free_at[target])
         if conditions.bytes_per_s is None:
             return end
         return max(end, max(start, link_free_at) + size_bytes / conditions.bytes_per_s)

@@ -359,7 +359,7 @@ class SimulatedNetwork:
         departure = self._queue.now
         if data is not None:
             departure = self.model.reserve_bandwidth(
-                source, len(data), self._queue.now, link.sent_until[direction]
+                source, target, len(data), self._queue.now, link.sent_until[direction]
             )
             link.sent_until[direction] = departure
         wait = self.model.draw_retransmission_delay(len(data or b""))

@@ -2,6 +2,7 @@
 
 import math
 import xml.etree.ElementTree as ET
+from random import Random
 
 import numpy as np
 import pandas as pd
@@ -14,6 +15,8 @@ from scenarios.reporting import result_comparison
 from scenarios.reporting.results import HOLDS, CellResult, PeerScore, Results
 from scenarios.reporting.targets import NEVER, find_arrival
 from scenarios.scenario import ScenarioError, build_world, expand_cells, parse, partition_dataset
+from scenarios.sim.inputs_and_results import NetworkConditions
+from scenarios.sim.link_model import LinkModel
 
 SMALL = {"seeds": [1], "baselines": ["pooled"], "peers": {"count": 3}, "stop": {"seconds": 4}}
 
@@ -157,6 +160,56 @@ def test_sites_are_named_in_attacks_faults_and_traces(frame, tmp_path):
     assert (bad.peers, stop.peers) == ((1,), (2,))
     assert bad.rows.y.tolist() == [*own.y, *(1 - own.y), *(1 - own.y)]
     assert len(appended.rows) == pytest.approx(4 * len(own), abs=1)
+
+
+def link_sites(frame, folder, edges):
+    frame.to_csv(folder / "pumps.csv", index=False)
+    scenario = Scenario(folder=folder, data=describe_sites("pumps.csv"), peers={"topology": edges})
+    [cell] = expand_cells(parse(scenario.text, "s", str(folder)))
+    return build_world(cell, 1).weather.topology
+
+
+@pytest.mark.parametrize(
+    "edges",
+    [
+        [["west", "north"], ["west", "south"]],
+        [["west", 0], ["west", "south"]],
+        [["peer-2", "north"], ["peer-2", "south"]],
+        [[2, "north"], [2, 1]],
+        [["c", "a"], ["c", "b"]],
+        [[3, 1], [3, 2]],
+    ],
+)
+def test_graph_links_the_sites_that_it_names(frame, tmp_path, edges):
+    assert link_sites(frame, tmp_path, edges) == ((0, 2), (1, 2))
+
+
+@pytest.mark.parametrize(
+    ("hub", "message"),
+    [("east", "no peer 'east'"), ("West", "no peer 'West'"), ("0", "same peer")],
+)
+def test_node_that_would_displace_a_site_is_refused(frame, tmp_path, hub, message):
+    with pytest.raises(ScenarioError, match=message):
+        link_sites(frame, tmp_path, [[hub, "north"], [hub, "south"]])
+
+
+def test_nodes_name_the_peers_of_a_table_without_sites():
+    fault = {"kind": "stop", "at_s": 1, "peers": ["oslo"]}
+    edges = [["rome", "bern"], ["bern", "oslo"]]
+    scenario = Scenario(data={"source": "iris"}, peers={"topology": edges}, fault=[fault])
+    [cell] = expand_cells(parse(scenario.text, "s"))
+    world = build_world(cell, 1)
+    assert world.sites == ("bern", "oslo", "rome")
+    assert world.faults[0].peers == (1,)
+
+
+def test_slow_link_queues_the_writes_in_both_directions():
+    links = LinkModel(NetworkConditions(), Random(1))
+    links.limit_hosts([0], 100.0)
+    pairs = [(0, 1), (0, 2), (1, 0), (2, 0), (1, 2)]
+    assert [links.reserve_bandwidth(*pair, 200, 0.0, 0.0) for pair in pairs] == [2, 4, 2, 4, 0]
+    links.limit_hosts([0], None)
+    assert links.reserve_bandwidth(1, 0, 200, 1.0, 0.0) == 1.0
 
 
 @pytest.mark.slow
