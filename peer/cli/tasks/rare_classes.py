@@ -38,10 +38,8 @@ def settle_rare_classes(
         return fields, []
     target = fields.target.name
     description = describe_rare_classes(target, rare)
-    if out.is_terminal and not chosen.is_sure:
-        click.echo(description, err=True)
-        if click.confirm("List them in the task, so that it learns them?", default=False, err=True):
-            return fields, []
+    if out.is_terminal and not chosen.is_sure and _ask_once(description):
+        return fields, []
     if target in chosen.target[1:]:
         options = [f"--category={target}={label}" for label in rare]
     else:
@@ -55,3 +53,15 @@ def settle_rare_classes(
         command = shlex.join(["chinwag", "task", "accept", task, "--propose"])
     warning = f"{description} The task leaves their rows out. To learn them, run: {command}"
     return omit_classes(fields, rare), [warning]
+
+
+def _ask_once(description: str) -> bool:
+    """Ask whether to list rare classes. A task that is drafted again, after the answer to a doubt,
+    keeps the answer.
+    """
+    answers: dict[str, bool] = click.get_current_context().meta.setdefault(__name__, {})
+    if description not in answers:
+        click.echo(description, err=True)
+        question = "List them in the task, so that it learns them?"
+        answers[description] = click.confirm(question, default=False, err=True)
+    return answers[description]

@@ -9,6 +9,7 @@ from peer.home.config import Config, Home, PeerTable, save_config, save_identity
 from peer.tabular.preview import inspect_source
 from peer.terminal.output import CommandOutput
 from protocol.membership.identity import found_network
+from tests.peer.web.doubtful_rows import make_rows
 
 
 @pytest.fixture
@@ -86,6 +87,22 @@ def test_prompt_asks_and_preselects_the_narrow_answer(
     monkeypatch.setattr("sys.stdin", io.StringIO(f"{answer}\ny\n"))
     create({"ok": 40, "worn": 5, "leak": 4}, "--use", "shared")
     assert ("leak" in list_classes(daemon)) == is_listed
+
+
+@pytest.mark.parametrize("answer", ["y", "n"])
+def test_answer_to_a_doubt_does_not_repeat_the_question(
+    create, chinwag, daemon, monkeypatch, tmp_path, answer
+):
+    rows = make_rows(0, has_zeros=True)[["chol", "died"]]
+    rows.loc[:2, "died"] = "leak"
+    rows.to_csv(tmp_path / "rows.csv", index=False)
+    monkeypatch.setattr(CommandOutput, "is_terminal", True)
+    monkeypatch.setattr("sys.stdin", io.StringIO(f"{answer}\ny\ny\n"))
+    options = ["--target", "died", "--model", "lda", "--use", "shared"]
+    ran = chinwag("task", "new", "pumps", "--data", str(tmp_path / "rows.csv"), *options)
+    assert "Does it mean missing?" in ran.err
+    assert ran.err.count("List them in the task") == 1
+    assert ("leak" in list_classes(daemon)) == (answer == "y")
 
 
 def test_proposal_for_the_page_omits_and_offers_rare_classes(tmp_path):
