@@ -100,7 +100,7 @@ def test_study_and_three_models_need_one_action_per_owner(capsys):
         _wait_until(
             lambda: [task["peers"] for task in controls[0].get("/status")["tasks"]] == [5, 5, 5]
         )
-        for index, use in ((1, "shared"), (2, "best"), (4, "local")):
+        for index, use in ((1, "auto"), (2, "best"), (4, "local")):
             tasks = controls[index].get("/status")["tasks"]
             assert {task["serving"]["use"] for task in tasks} == {use}
         run(0, "study", "start", "cohort", "--yes")
