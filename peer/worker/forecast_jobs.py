@@ -75,7 +75,7 @@ def propose_forecast(job: ProposeForecast, home: str) -> ForecastProposed:
     """Return the request for a new forecast task on a source, without its name, and notes on what
     was chosen.
     """
-    recodes = add_saved_recodes(home, job.source, {"map": {}})["map"]
+    recodes = add_saved_recodes(home, job.source, {"map": job.mapping})["map"]
     source = restore_header(home, job.source)
     profile = profile_source(source, overrides=recodes)
     proposal = build_proposal(profile, job.choices, recodes)

@@ -294,6 +294,7 @@ class ProposeForecast(Job[ForecastProposed], frozen=True):
 
     source: str
     choices: ForecastChoices
+    mapping: Mapping[str, str] = {}
 
 
 class FollowLog(Job[JobDone], frozen=True):

@@ -2,6 +2,7 @@
 
 import json
 
+import pandas as pd
 import pytest
 
 from benchmarks.studies import start_sites
@@ -87,4 +88,49 @@ def test_task_is_accepted_in_the_page_only_with_an_answer(windows):
         answer.select_option("if_yes")
         page.get_by_role("button", name="Accept", exact=True).click()
         _wait_until(lambda: controls[1].get("/tasks")["tasks"][0]["decision"] == "accepted")
+        page.goto("about:blank")
+
+
+def test_work_is_created_in_the_page_only_after_the_answer(windows):
+    with start_sites(2, 1) as (_, controls, sources):
+        window = windows()
+        page = window.page
+        page.goto(controls[0].post("/links")["url"] + "/data")
+
+        def upload(name, rows):
+            path = sources[0].with_name(name)
+            rows.to_csv(path, index=False)
+            page.get_by_role("link", name="My data").first.click()
+            page.locator("#file").set_input_files(path)
+            window.wait_for_text(f"{len(rows)} rows")
+
+        def answer(button, kind):
+            before = controls[0].get(f"/{kind}")[kind]
+            window.expect("status of 422")
+            page.get_by_role("button", name=button).click()
+            page.locator(".fault select").select_option("if_yes")
+            assert len(controls[0].get(f"/{kind}")[kind]) == len(before)
+            form_url = page.url
+            page.get_by_role("button", name=button).click()
+            page.wait_for_url(lambda url: url != form_url)
+            decisions = [work["decision"] for work in controls[0].get(f"/{kind}")[kind]]
+            assert decisions == ["accepted"] * (len(before) + 1)
+
+        upload("first.csv", make_rows(1, has_zeros=True))
+        page.get_by_role("link", name="New task").click()
+        page.get_by_label("I understand").check()
+        answer("Create and ask the others", "tasks")
+
+        upload("second.csv", make_rows(2, has_zeros=True)[:150].rename(columns={"chol": "ldl"}))
+        page.get_by_role("link", name="Studies").click()
+        page.get_by_label("Name", exact=True).fill("cohort")
+        page.get_by_role("button", name="Review the terms").click()
+        answer("Create and contribute", "studies")
+
+        log = make_rows(3, has_zeros=True)[["chol"]][:190].rename(columns={"chol": "flow"})
+        upload("log.csv", log.assign(time=pd.date_range("2026-01-01", periods=190, freq="h")))
+        page.get_by_role("link", name="New task").click()
+        page.get_by_role("link", name="Forecast readings").click()
+        page.get_by_label("I understand").check()
+        answer("Create and ask the others", "tasks")
         page.goto("about:blank")

@@ -46,7 +46,7 @@ class ForecastQuery(RequestModel, frozen=True):
 
 class ForecastChoices(RequestModel, frozen=True):
     """The column to forecast, or a selection such as "*.temperature" or "state by entity_id". The
-    rest is inferred if null.
+    rest is inferred if null. `map` holds the answers to doubts about the file.
     """
 
     column: str
@@ -55,6 +55,7 @@ class ForecastChoices(RequestModel, frozen=True):
     horizon_s: Seconds | None = None
     is_counter: bool | None = None
     readings: ReadingKind | None = None
+    map: dict[str, str] = msgspec.field(default_factory=dict)
 
 
 class KindQuestion(ResponseModel, frozen=True):
@@ -184,9 +185,9 @@ def routes(daemon: Daemon) -> list[Route]:
             raise ControlError(
                 "This device has no default dataset.", "chinwag init --data FILE", Exit.SCHEMA
             )
-        job = ProposeForecast(
-            source, forecast_proposal.ForecastChoices(**msgspec.structs.asdict(choices))
-        )
+        fields = msgspec.structs.asdict(choices)
+        mapping = fields.pop("map")
+        job = ProposeForecast(source, forecast_proposal.ForecastChoices(**fields), mapping)
         return (await daemon.read_file(job)).to_json()
 
     return [

@@ -4,6 +4,7 @@ its author.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
@@ -35,8 +36,9 @@ from ...operations.descriptions.noise_forecast import NoiseForecast, forecast_no
 from ...schemas.requests import RequestModel
 from ...schemas.responses import Member, ResponseModel
 from ...text.errors import ControlError, Exit
+from ...text.reading_doubt import list_doubts, require_answers
 from ...text.user_messages import get_error_message
-from ...worker.requests import ExamineFile, FileExamined
+from ...worker.requests import CheckRows, ExamineFile, FileExamined, ReadSettings
 from ..routing import json_route
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Understood
@@ -66,7 +68,8 @@ class PlanRequest(RequestModel, frozen=True):
     and `extra_targets` names further columns of the default data file to predict. `noise` turns on
     differential privacy. `shared_model` keeps the card's linear model, replaces it by a neural
     network, or takes the answer that is preselected for the default data file. With
-    `allows_gossip`, that network is an open task if one person owns all devices.
+    `allows_gossip`, that network is an open task if one person owns all devices. With `map`, the
+    request fails while that mapping leaves a doubt about the default data file open.
     """
 
     card: NewTask
@@ -81,6 +84,7 @@ class PlanRequest(RequestModel, frozen=True):
     wait_for_absent: int | None = None
     allows_gossip: bool = False
     shared_model: Literal["linear", "network", "preselected"] | None = None
+    map: dict[str, str] | None = None
 
 
 class DefinitionsRequest(RequestModel, frozen=True):
@@ -164,6 +168,8 @@ def routes(daemon: Daemon) -> list[Route]:
         task = draft.task
         card = msgspec.to_builtins(draft.request)
         enforce_tree_limits(daemon, task)
+        if params.map is not None:
+            await _check_own_file(daemon, task, params.map)
         trees = suggest_tree_model(card)
         recommendation = Recommendation(trees, f"{TREE_ADVICE}.") if trees else None
         record = derive_task_record(task)
@@ -258,6 +264,22 @@ async def _build_draft(
     )
     answer = question.preselected if params.shared_model == "preselected" else params.shared_model
     return neural.draft if answer == "network" else linear, question
+
+
+async def _check_own_file(daemon: Daemon, task: Task, given: dict[str, str]) -> None:
+    """Raise ControlError if its author could not accept a task with the default data file."""
+    profile = (await daemon.data_file.get_profile())["data"]
+    source = daemon.sources.load_defaults().source
+    if profile is None or source is None:
+        raise ControlError(
+            "This device has no default dataset.", "chinwag init --data FILE", Exit.SCHEMA
+        )
+    settings = ReadSettings(source=source, map=profile["said"]["map"] | given)
+    job = CheckRows(task, settings, daemon.sources.load_tree_limits(), is_new_source=True)
+    report = await daemon.read_file(job)
+    # The acceptance applies the readings that the file proves.
+    doubts = [doubt for doubt in list_doubts(report.notes) if not doubt.proof]
+    require_answers(doubts, shlex.join(["chinwag", "task", "new", task.name]))
 
 
 async def _describe_target(daemon: Daemon, name: str) -> NewTarget:

@@ -23,6 +23,9 @@ export const buildUrl = (path) => `${ROOT}${path}?page_key=${getKey()}`;
 
 let currentAnswers = {};
 
+/** Return the owner's answers to the doubts that stopped the last attempt of the running action. */
+export const getAnswers = () => currentAnswers;
+
 /** Run an action so that each acceptance in it includes the mapping entries that answer the doubts of its last attempt. */
 export async function runWithAnswers(answers, action) {
 	currentAnswers = answers;
@@ -34,7 +37,7 @@ export async function runWithAnswers(answers, action) {
 }
 
 async function call(method, path, body) {
-	if (path.endsWith("/accept") && Object.keys(currentAnswers).length > 0) body = { ...body, map: { ...body.map, ...currentAnswers } };
+	if (/\/(accept|extend)$/.test(path) && Object.keys(currentAnswers).length > 0) body = { ...body, map: { ...body.map, ...currentAnswers } };
 	const isFile = body instanceof Blob;
 	const response = await fetchRoute(path, {
 		method,

@@ -1,7 +1,7 @@
 // The form that creates a forecast task from the default dataset.
 
 import { actionButton } from "./action-button.js";
-import { accept, post } from "./api.js";
+import { accept, getAnswers, post } from "./api.js";
 import { createInput, createSelect, renderField, renderFold, renderParagraphs } from "./controls.js";
 import { h } from "./dom.js";
 import { createKindSelect } from "./forecast-view.js";
@@ -82,6 +82,7 @@ function createForm(profile) {
 	let plan = null;
 	let requests = 0;
 	let isRetry = false;
+	let readingMap = {}; // The answers to doubts on which the proposal rests.
 
 	const getSelection = () => (by.value ? `${column.value} by ${by.value}` : column.value);
 
@@ -95,14 +96,18 @@ function createForm(profile) {
 	async function send() {
 		const isTaken = state.tasks.some((task) => task.name === name.value.trim() && task.decision !== "left" && !task.is_closed);
 		if (isTaken && !isRetry) throw new Error("There is already a task with this name. Choose another.");
+		if (JSON.stringify(getAnswers()) !== JSON.stringify(readingMap)) {
+			readingMap = getAnswers();
+			await propose(); // Another order of dates gives another step.
+		}
 		const unanswered = answers.find(({ select }) => !select.value);
 		if (unanswered) throw new Error(`Say what each reading of ${unanswered.series} is.`);
-		const id = await publish(await plan.getCard());
-		isRetry = true;
 		const stated = proposal.card.columns[1].name; // A selection that is too long for the card is mapped instead.
 		const map = Object.fromEntries(answers.map(({ series, select }) => [`${series}: readings`, select.value]));
 		if (readings.value === "angle") map["*: readings"] = "angle"; // A card cannot state this kind.
 		if (stated !== getSelection()) map[stated] = getSelection();
+		const id = await publish(await plan.getCard({ ...map, ...readingMap }));
+		isRetry = true;
 		await accept(id, { source: state.file.source, ...(Object.keys(map).length > 0 && { map }) });
 		await refresh();
 		cached = null;
@@ -127,7 +132,7 @@ function createForm(profile) {
 		const parse = (select) => (select.value ? JSON.parse(select.value) : null);
 		const choices = { column: getSelection(), time_column: time.value || null, horizon_s: parse(horizon), step_s: parse(step), readings: readings.value === "angle" ? "level" : readings.value || null };
 		summary.hidden = true; // It describes the previous choices.
-		const answer = await post("/forecasts/proposal", choices).catch((error) => ({ error }));
+		const answer = await post("/forecasts/proposal", { ...choices, map: readingMap }).catch((error) => ({ error }));
 		if (request !== requests) return;
 		if (answer.error) return notes.replaceChildren(h("p", { class: "trouble" }, answer.error.message));
 		proposal = answer;

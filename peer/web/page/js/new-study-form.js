@@ -1,7 +1,7 @@
 // The form that creates a study: its dataset, columns, update policy and protection of the answers.
 
 import { actionButton } from "./action-button.js";
-import { post } from "./api.js";
+import { getAnswers, post } from "./api.js";
 import { createCheckbox, createInput, createSelect, renderCheckbox, renderField, renderParagraphs, UPDATE_POLICIES, UPDATE_POLICY_LABEL } from "./controls.js";
 import { getDefaultDataset, renderDefaultDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
@@ -100,8 +100,9 @@ async function renderProposal(terms) {
 	const plan = await post("/studies", { terms, source, dry_run: true });
 	let id; // A retry after a failed acceptance must not create the study again.
 	async function create() {
-		id ??= (await post("/studies", { terms, source })).id;
-		const { notes } = await post(`/studies/${id}/accept`, { source, map: getCellOverrides(plan.columns) });
+		const map = { ...getCellOverrides(plan.columns), ...getAnswers() };
+		id ??= (await post("/studies", { terms, source, map })).id;
+		const { notes } = await post(`/studies/${id}/accept`, { source, map });
 		acceptanceNotes.set(id, notes);
 		await refresh();
 		location.hash = `#/studies/${id}`;

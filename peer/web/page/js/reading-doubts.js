@@ -22,7 +22,8 @@ function createAnswerField(id, doubt, onchange) {
  * `read()` returns the answers as mapping entries, and `clear()` removes everything.
  */
 export function createDoubtQuestions(prefix, onchange) {
-	const element = h("div", { class: "stack" });
+	// A form discards its reviewed terms at any input, but an answer is no change of the terms.
+	const element = h("div", { class: "stack", oninput: (event) => event.stopPropagation() });
 	const questions = new Map();
 	function show(doubts = []) {
 		const added = doubts.filter(({ statement }) => !questions.has(statement));

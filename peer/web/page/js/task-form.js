@@ -1,7 +1,7 @@
 // The form that creates a task: its question, columns, model, test rows and privacy.
 
 import { actionButton } from "./action-button.js";
-import { accept, createTask, post } from "./api.js";
+import { accept, createTask, getAnswers, post } from "./api.js";
 import { createSelect, renderField, renderFold, DEFAULT_AND_VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
 import { getFamilies } from "./model-api.js";
@@ -70,7 +70,7 @@ function createForm(profile, definitions, onCreated) {
 		definitions.check();
 		noise.check();
 		local.check();
-		const id = await publish(await plan.getCard());
+		const id = await publish(await plan.getCard(getAnswers()));
 		isRetry = true;
 		await accept(id, { ...local.read(), source: state.file.source });
 		await refresh(); // Otherwise Home would first show the new task as a request.

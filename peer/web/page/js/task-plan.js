@@ -28,7 +28,7 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 	let shown = null,
 		isConfirmed = false,
 		requests = 0;
-	const load = () => post("/tasks/plan", { ...getRequest(), allows_gossip: true, ...(choices.privacy === "open" ? { privacy: "open" } : choices) });
+	const load = (map) => post("/tasks/plan", { ...getRequest(), map, allows_gossip: true, ...(choices.privacy === "open" ? { privacy: "open" } : choices) });
 	const choose = (change) => {
 		Object.assign(choices, change);
 		return update();
@@ -65,10 +65,10 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 		if (request === requests) element.ariaBusy = "false";
 	}
 	const firstUpdate = update();
-	/** Return the body for POST /tasks. Throw if the author has not seen or confirmed what it discloses. */
-	async function getCard() {
+	/** Return the body for POST /tasks. Throw if the author has not seen or confirmed what it discloses, or if `map` leaves a doubt open. */
+	async function getCard(map) {
 		await firstUpdate;
-		const plan = await load(),
+		const plan = await load(map),
 			isUnchanged = ["published", "disclosure"].every((key) => String(plan[key]) === String(shown?.[key]));
 		show(plan);
 		if (!isUnchanged) throw new Error("The task has changed. Check what the others will see, and send it again.");

@@ -1,7 +1,7 @@
 // The forms that offer the data file's columns to another device and create a vertical task from such offers.
 
 import { actionButton } from "./action-button.js";
-import { post } from "./api.js";
+import { getAnswers, post } from "./api.js";
 import { createCheckbox, createSelect, renderCheckbox, renderField, renderFold, renderParagraphs } from "./controls.js";
 import { renderDefaultDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
@@ -108,6 +108,7 @@ function createTableFields(defaultRules, ...moreFields) {
 	const read = () => ({
 		source: state.file.source,
 		kinds: state.data.said.kinds,
+		map: getAnswers(),
 		join_on: joinOn.value,
 		...(+rule.value ? { bucket_s: +rule.value } : { id_kind: rule.value || null }),
 		duplicates: duplicates.value || null,
