@@ -30,6 +30,7 @@ from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.terminal.vertical_tasks import format_offer, format_vertical_card, format_vertical_task
 from peer.text.errors import ControlError, Exit
 from peer.text.formatting import escape_unprintable
+from peer.text.reading_doubt import describe_mappings, list_doubts
 from peer.text.shell_quoting import adapt_commands, append_next_step
 
 from .caller_warnings import warn_caller
@@ -87,8 +88,8 @@ class VerticalTask:
         the names of these columns.
 
         `join_on` names the column or pandas index that identifies a row. The `options` are
-        `id_kind`, `bucket` (such as "15m"), `timezone`, `duplicates`, `drop` and `kinds` (a dict by
-        column), as in `chinwag data offer`.
+        `id_kind`, `bucket` (such as "15m"), `timezone`, `duplicates`, `drop`, `kinds` (a dict by
+        column) and `mapping` (such as `{"chol:0": "NA"}`), as in `chinwag data offer`.
         """
         offer = _post_table(
             Home.find(home).path, "/offers", data, join_on, to=to, is_dry_run=dry_run, **options
@@ -150,8 +151,8 @@ class VerticalTask:
         """Take part, change the terms or the table, or retry failed training. Return this task.
 
         `predictions` is "never" (the initial value), "ask" or a quota such as "1000/day". The
-        `options` are `disclose_values`, `reuse_identifiers`, `timezone` and `duplicates`, as in
-        `chinwag task accept`.
+        `options` are `disclose_values`, `reuse_identifiers`, `timezone`, `duplicates` and
+        `mapping`, as in `chinwag task accept`.
         """
         with _translate_errors():
             policy = None if predictions is None else check_policy(str(predictions))
@@ -182,13 +183,18 @@ class VerticalTask:
         return self
 
     def extend(
-        self, data: Any = None, *, timezone: str | None = None, duplicates: str | None = None
+        self,
+        data: Any = None,
+        *,
+        timezone: str | None = None,
+        duplicates: str | None = None,
+        mapping: Mapping[str, str] | None = None,
     ) -> VerticalTask:
         """Start training on the shared identifiers that are still unused in `data`, by default the
         task's table. Return this task.
         """
         self._task = view_response(
-            self._post("extend", data, timezone=timezone, duplicates=duplicates)
+            self._post("extend", data, timezone=timezone, duplicates=duplicates, mapping=mapping)
         )
         return self
 
@@ -199,12 +205,14 @@ class VerticalTask:
         require_all: bool = False,
         timezone: str | None = None,
         probabilities: bool = False,
+        keep_outliers: Names = (),
     ) -> Any:
         """Predict rows together with the partners, each of which learns which of its identifiers
         are requested.
 
         A row that a partner does not score is predicted by the local model with a NetworkWarning,
-        or is an error with `require_all`.
+        or is an error with `require_all`. The columns `keep_outliers` are predicted even far from
+        the training rows.
 
         Returns
         -------
@@ -219,7 +227,13 @@ class VerticalTask:
         pandas = import_module("pandas")
         if data is None:  # The daemon would request the scores of the whole training table.
             raise VerticalTaskError("Pass the rows to predict as a data frame or a path.")
-        response = self._post("predict", data, timezone=timezone, probabilities=probabilities)
+        response = self._post(
+            "predict",
+            data,
+            timezone=timezone,
+            probabilities=probabilities,
+            keep_outliers=_to_list(keep_outliers),
+        )
         with _translate_errors():
             result = read_predictions(response, require_all=require_all)
         if hasattr(data, "columns") and len(data) != len(result.rows):
@@ -323,6 +337,8 @@ def _post(
     fields = msgspec.to_builtins(
         fields, enc_hook=lambda value: value.tolist() if hasattr(value, "tolist") else str(value)
     )
+    if "mapping" in fields:
+        fields["map"] = fields.pop("mapping")
     with _translate_errors():
         control = Control.of(home)
         if data is None or isinstance(data, str | os.PathLike):
@@ -382,6 +398,8 @@ def _translate_errors() -> Iterator[None]:
     except click.BadParameter as error:
         raise VerticalTaskError(f"{error.message}.") from None
     except ControlError as error:
+        if doubts := list_doubts([error.sentence]):
+            raise VerticalTaskError("\n".join(describe_mappings(doubts))) from None
         raise (TimeoutError if error.exit == Exit.TIMEOUT else VerticalTaskError)(
             _format_message(error.sentence, error.next)
         ) from None

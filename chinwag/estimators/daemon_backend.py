@@ -56,7 +56,7 @@ from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.terminal.short_form import format_request
 from peer.text.errors import ControlError, Exit
 from peer.text.formatting import escape_unprintable
-from peer.text.reading_doubt import list_doubts
+from peer.text.reading_doubt import describe_mappings, list_doubts
 from peer.text.shell_quoting import append_next_step
 from protocol.cards.task_revisions import list_categories
 from protocol.cards.tasks import Column, Task
@@ -615,7 +615,7 @@ def translate_error(error: ControlError) -> Exception:
     """Return the exception by which the Python API reports a failed request."""
     doubts = list_doubts([error.sentence])
     if doubts:
-        notes = [doubt.describe(lambda entries: f"mapping={entries}") for doubt in doubts]
+        notes = describe_mappings(doubts)
         return ValueError("\n".join([*notes, "Pass the answer to chinwag.accept or Network.task."]))
     sentence = append_next_step(error.sentence, error.next)
     return NetworkUnavailable(sentence) if error.exit in UNAVAILABLE_EXITS else ValueError(sentence)

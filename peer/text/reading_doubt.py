@@ -79,6 +79,11 @@ def format_map_options(entries: Mapping[str, str]) -> str:
     return " ".join(f"--map {shlex.quote(f'{key}={value}')}" for key, value in entries.items())
 
 
+def describe_mappings(doubts: Iterable[ReadingDoubt]) -> list[UserMessage]:
+    """Return each doubt with the Python argument for either answer."""
+    return [doubt.describe(lambda entries: f"mapping={entries}") for doubt in doubts]
+
+
 def require_answers(doubts: Sequence[ReadingDoubt], command: str) -> None:
     """Raise ControlError if there is an open doubt. `command` takes the answers as `--map`."""
     if not doubts:

@@ -27,7 +27,7 @@ from ..tabular.io.file_validation import source_version
 from ..text.formatting import plural
 from . import privacy_checks, psi
 from .bfv import Multiplier, compute_scale
-from .features import encode_features
+from .features import extrapolate_features
 from .party import Party
 from .protocol_generators import (
     CURRENT_DAY,
@@ -40,7 +40,7 @@ from .protocol_generators import (
     require_state,
     split_items,
 )
-from .table_loader import KeyedTable, load_table
+from .table_loader import KeyedTable
 from .unusable_values import mark_rows_without_inputs
 
 
@@ -155,7 +155,7 @@ class Partner(Party):
         version = self.task.table, source_version(self.task.table.source)
         if version == self._table_version:
             return
-        table = load_table(self.task.table, self.card.join)
+        table = self.read_table()
         known = {identifier: token for token, identifier in self._identifiers.items()}
         for count, identifier in enumerate(
             [identifier for identifier in table.identifiers if identifier not in known], 1
@@ -331,8 +331,12 @@ class Partner(Party):
     def _compute_levels(self, model: PartialModel, identifiers: list[str]) -> dict[str, bytes]:
         """Return the quantized score of each identified row of the current table."""
         columns = self._table.select(identifiers)
-        rows = encode_features(self.read_encoding().features, columns, len(identifiers))
+        rows = extrapolate_features(self.read_encoding().features, columns, len(identifiers))
         levels = privacy_checks.quantize_scores(rows @ model.weights, model.grid)
+        # The lead gives no prediction for the last level, and cannot tell this from a high score.
+        # The whole table is judged, so that a row's score does not depend on the request.
+        is_distant = self.mark_distant_rows(self._table.columns)
+        levels[is_distant[self._table.locate(identifiers)]] = privacy_checks.SCORE_LEVELS - 1
         return {key: row.tobytes() for key, row in zip(identifiers, levels, strict=True)}
 
     def _find_outdated(

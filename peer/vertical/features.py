@@ -78,7 +78,7 @@ Feature = Ramp | Indicator
 def clip_gross_errors(columns: Columns, confirmed: Collection[str]) -> dict[str, Floats]:
     """Return clipped copies of the numeric columns that have gross errors and are not `confirmed`.
 
-    Features that are chosen on these copies clip the errors in training and in prediction.
+    Features that are chosen on these copies clip the errors in training.
     """
     numeric = {name: values for name, values in columns.items() if values.dtype != object}
     labels = [values for values in columns.values() if values.dtype == object]
@@ -130,3 +130,25 @@ def encode_features(features: Sequence[Feature], columns: Columns, rows: int) ->
     for index, feature in enumerate(features):
         matrix[:, index] = feature.encode(columns)
     return matrix
+
+
+def extrapolate_features(features: Sequence[Feature], columns: Columns, rows: int) -> Floats:
+    """Encode rows to predict like `encode_features`, but continue each numeric column's effect
+    beyond the training range.
+
+    A spline continues with its mean slope, because an outer segment may be arbitrarily short.
+    """
+    matrix = encode_features(features, columns, rows)
+    for index, feature in enumerate(features):
+        if isinstance(feature, Ramp):
+            ramps = list_ramps(features, feature.column)
+            scaled = Ramp(feature.column, ramps[0].low, ramps[-1].high, feature.median).scale(
+                columns
+            )
+            matrix[:, index] += scaled - np.clip(scaled, 0.0, 1.0)
+    return matrix
+
+
+def list_ramps(features: Sequence[Feature], column: str) -> list[Ramp]:
+    """Return the ramps of a column, from its lowest values to its highest."""
+    return [each for each in features if isinstance(each, Ramp) and each.column == column]

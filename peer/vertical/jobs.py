@@ -7,10 +7,13 @@ training or prediction.
 from __future__ import annotations
 
 import shutil
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Final, assert_never
+from typing import assert_never
 
 import msgspec
+from msgspec.structs import replace
 
 from protocol.tensors import Arrays
 from protocol.vertical import VERTICAL, JoinRule, VerticalRequest
@@ -53,10 +56,14 @@ class VerticalWorker:
     """The executor of vertical learning jobs in the worker process.
 
     Unfinished computations exist only in its memory, so they are reported as interrupted after a
-    restart.
+    restart. `restore_source` takes the home folder and a source, and adds the options that the
+    source's dataset keeps, such as its encoding.
     """
 
-    def __init__(self) -> None:
+    def __init__(
+        self, restore_source: Callable[[str, str], str] = lambda home, source: source
+    ) -> None:
+        self._restore_source = restore_source
         self._parties: dict[bytes, Lead | Partner] = {}
         self._runs: dict[str, Steps[tuple[Arrays, RunEnded]]] = {}
 
@@ -67,17 +74,22 @@ class VerticalWorker:
                 return self._advance(job, task_id, home)
             case InspectTable():
                 table, join = _identify_table(job, home)
-                inspection = inspect_table(table, join, job.model, job.drop, job.kinds)
+                located = self._locate(home, table)
+                inspection = inspect_table(located, join, job.model, job.drop, job.kinds)
+                table = replace(inspection.table, source=table.source)
                 make_private_folder(Path(home, VERTICAL))
-                return {}, TableInspected(inspection)
+                return {}, TableInspected(replace(inspection, table=table))
             case CheckTable():
                 table, join = _identify_table(job, home)
-                load_table(table, join)
-                return {}, TableChecked(table)
+                rows = load_table(self._locate(home, table), join)
+                return {}, TableChecked(table, rows.notes)
             case WritePredictions():
                 return {}, _write_predictions(job)
             case _:
                 assert_never(job)
+
+    def _locate(self, home: str, table: TableSettings) -> TableSettings:
+        return replace(table, source=self._restore_source(home, table.source))
 
     def _advance(self, job: AdvanceRun, task_id: bytes, home: str) -> tuple[Arrays, JobResult]:
         """Start or resume a run, until it calls another party, reports progress or ends."""
@@ -89,6 +101,7 @@ class VerticalWorker:
         party.task = task
         party.names = job.names
         party.now = job.now
+        party.locate = partial(self._locate, home)
         command = job.command
         try:
             if not isinstance(command, ResumeRun):
@@ -124,7 +137,7 @@ class VerticalWorker:
                 payload = yield from party.answer(request, command.payload)
                 ended = RunEnded(payload=payload)
             elif isinstance(command, StartPrediction):
-                return (yield from party.predict(command.rows))
+                return (yield from party.predict(command.rows, command.keep_outliers))
             else:
                 yield from party.train()
         except StepError as error:
@@ -138,7 +151,7 @@ class VerticalWorker:
             message = f"A file cannot be used: {describe_os_error(error)}."
             ended = RunEnded("failed", message, "chinwag doctor")
         if not isinstance(command, StartPrediction):
-            ended = msgspec.structs.replace(ended, report=party.report)
+            ended = replace(ended, report=party.report)
             party.report = {}
         return {}, ended
 
@@ -158,7 +171,4 @@ def _identify_table(job: InspectTable | CheckTable, home: str) -> tuple[TableSet
     source = job.table.source
     dataset = DatasetRegistry(Path(home)).find(source)
     budget = source_id(source) if dataset is None else dataset.budget
-    return msgspec.structs.replace(job.table, dataset=budget, label=source_label(source)), join
-
-
-WORKER: Final = VerticalWorker()
+    return replace(job.table, dataset=budget, label=source_label(source)), join

@@ -36,7 +36,7 @@ from ..text.formatting import format_list, plural
 from ..text.user_messages import UserMessage
 from . import models, privacy_checks, psi
 from .bfv import Integers, compute_scale, to_signed
-from .features import Ramp, encode_features
+from .features import Ramp, encode_features, extrapolate_features
 from .models import LinearModel
 from .party import Party, Snapshot
 from .protocol_generators import (
@@ -50,8 +50,8 @@ from .protocol_generators import (
     decode_matrix,
     split_items,
 )
-from .table_loader import KeyedTable, load_prediction_rows, load_table
-from .unusable_values import mark_distant_rows, mark_rows_without_inputs
+from .table_loader import KeyedTable, load_prediction_rows
+from .unusable_values import mark_rows_without_inputs
 
 REFUSALS: Final = {
     "offline": ("{peer} is offline.", "start Chinwag on {peer}"),
@@ -262,7 +262,7 @@ class Lead(Party):
 
         Return the batch's dimensions and a baseline model fitted on local columns only.
         """
-        table = load_table(self.task.table, self.card.join)
+        table = self.read_table()
         unused = self.ledger.select_unused(table.identifiers)
         shared, found = yield from self._intersect(unused, is_prediction=False)
         if len(shared) < privacy_checks.MIN_MATCHES:
@@ -512,7 +512,9 @@ class Lead(Party):
         scores = np.where(levels == WITHHELD_LEVEL, np.nan, lowest + step * levels)
         return scores, np.asarray(is_at_limit.any(axis=1))
 
-    def predict(self, settings: TableSettings) -> Steps[tuple[Arrays, RunEnded]]:
+    def predict(
+        self, settings: TableSettings, keep_outliers: Sequence[str]
+    ) -> Steps[tuple[Arrays, RunEnded]]:
         """Predict each row of a file from all parties' features, falling back to a local-only model
         where a party contributes no score.
 
@@ -522,14 +524,20 @@ class Lead(Party):
         `CURRENT_DAY`.
         """
         model, encoding = self.files.read("model", JointModel), self.read_encoding().features
-        table = load_prediction_rows(settings, self.card.join)
+        table = load_prediction_rows(self.locate(settings), self.card.join)
         inputs = encoding[self.card.target_width :]
-        features = encode_features(inputs, table.columns, len(table.identifiers))
+        used = {feature.column for feature in inputs}
+        features = extrapolate_features(inputs, table.columns, len(table.identifiers))
         notes = [*table.notes, *self.review_new_rows(table.columns)]
         is_refused = np.zeros(len(features), dtype=bool)
+        for (name, _), rows in table.unreadable.items():
+            is_refused[rows] |= name in used
+        notes += _describe_rows(is_refused, "A cell cannot be read as a number", NO_PREDICTION)
         if inputs:
-            is_refused |= mark_distant_rows(inputs, table.columns)
-        notes += _describe_rows(is_refused, "A value is far from the training rows", NO_PREDICTION)
+            is_distant = self.mark_distant_rows(table.columns, keep_outliers)
+            advice = f"{NO_PREDICTION} If the value is real, name its column with --keep-outliers."
+            notes += _describe_rows(is_distant, "A value is far from the training rows", advice)
+            is_refused |= is_distant
         remedy = None
         try:
             partial, days = yield from self._collect_scores(model.batch, table.identifiers, notes)

@@ -4,16 +4,17 @@ encrypting a batch of matched rows.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 from msgspec import Struct
+from numpy.typing import NDArray
 
 from protocol.vertical import MAX_EVALUATION_ROWS
 
-from ..core.vertical.stored_state import VerticalTask
+from ..core.vertical.stored_state import TableSettings, VerticalTask
 from ..learning.stats.sufficient_statistics import Floats
 from ..text.cell_text import category_key
 from . import privacy_checks
@@ -30,8 +31,13 @@ from .features import (
 from .identifiers import split_holdout
 from .protocol_generators import StepError, require_state
 from .storage import IdentifierLedger, RecordFolder
-from .table_loader import KeyedTable, list_confirmed_columns
-from .unusable_values import ColumnSummary, describe_unusable_values, summarize_column
+from .table_loader import KeyedTable, list_confirmed_columns, load_table
+from .unusable_values import (
+    ColumnSummary,
+    describe_unusable_values,
+    mark_distant_rows,
+    summarize_column,
+)
 
 
 class Encoding(Struct, frozen=True):
@@ -73,6 +79,8 @@ class Party:
         self.task, self.card, self._root = task, task.card, root
         self.names: Sequence[str] = ()
         self.now = 0.0
+        self.locate: Callable[[TableSettings], TableSettings] = lambda table: table
+        """Adds the options that a table's dataset keeps to its source, for one read."""
         self.files = RecordFolder(root / task.id.hex())
         self.report: dict[str, Any] = {}
         """Findings for the owner that the core has not received yet."""
@@ -84,6 +92,19 @@ class Party:
 
     def read_encoding(self) -> Encoding:
         return self.files.read("encoding", Encoding)
+
+    def read_table(self) -> KeyedTable:
+        """Load this party's table. Raises DataError."""
+        return load_table(self.locate(self.task.table), self.card.join)
+
+    def mark_distant_rows(self, columns: Columns, kept: Collection[str] = ()) -> NDArray[np.bool_]:
+        """Return a mask of the rows with a value far from the training rows, apart from the columns
+        `kept` and those whose outliers the owner has confirmed.
+        """
+        table = self.task.table
+        exempt = {table.target, *kept, *list_confirmed_columns(self._root.parent, table)}
+        features = [each for each in self.read_encoding().features if each.column not in exempt]
+        return mark_distant_rows(features, columns)
 
     def review_new_rows(self, columns: Columns) -> list[str]:
         """Return notes for this party's owner on the values that the model cannot use."""

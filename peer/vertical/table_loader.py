@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from shlex import join as join_words
@@ -19,16 +19,26 @@ from protocol.vertical import MAX_OUTPUTS, MAX_ROWS, JoinRule
 
 from ..core.vertical.stored_state import TableSettings
 from ..core.vertical.task_builder import TableInspection, check_width
+from ..home.dataset_mappings import list_recodes
 from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError
 from ..learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
+from ..tabular.encoding.missing_inputs import is_missing_marker
 from ..tabular.io.file_validation import source_label
 from ..tabular.io.table import Table, process_table, quote_cell
 from ..tabular.mapping.column_mapping import suggest
-from ..tabular.profiling.column_types import CATEGORICAL_TYPES, CATEGORY, NUMBER, NUMERIC_TYPES
+from ..tabular.mapping.column_names import ABSENT
+from ..tabular.profiling.column_types import (
+    CATEGORICAL_TYPES,
+    CATEGORY,
+    MIN_CATEGORY_ROWS,
+    NUMBER,
+    NUMERIC_TYPES,
+)
 from ..tabular.profiling.dataset_profile import profile_source
 from ..tabular.profiling.number_format_inference import infer_column_formats
 from ..text.cell_text import category_key
+from ..text.reading_doubt import attach_doubts, list_doubts
 from ..text.user_messages import add_hint, get_options, get_plain_text, suggest_options
 from .features import Columns, clip_gross_errors, propose_features
 from .identifiers import (
@@ -57,14 +67,20 @@ class KeyedTable:
     identifiers: list[str]
     columns: Columns
     notes: tuple[str, ...] = ()
+    unreadable: Mapping[tuple[str, str], list[int]] = field(default_factory=dict)
+    """The file's rows that have other text in place of a number, by column and text."""
 
     @cached_property
     def _positions(self) -> dict[str, int]:
         return {identifier: position for position, identifier in enumerate(self.identifiers)}
 
+    def locate(self, identifiers: Iterable[str]) -> NDArray[np.intp]:
+        """Return the positions of the rows with the given identifiers."""
+        return np.array([self._positions[identifier] for identifier in identifiers], np.intp)
+
     def select(self, identifiers: Iterable[str]) -> Columns:
         """Return the columns of the rows with the given identifiers, in that order."""
-        rows = np.array([self._positions[identifier] for identifier in identifiers], np.intp)
+        rows = self.locate(identifiers)
         return {name: values[rows] for name, values in self.columns.items()}
 
 
@@ -120,6 +136,11 @@ def inspect_table(
             remedy,
         )
 
+    # Training takes a frequent word, such as "pending", for a missing value, and so do predictions.
+    words = [
+        ":".join(key) for key, rows in table.unreadable.items() if len(rows) >= MIN_CATEGORY_ROWS
+    ]
+    settings = replace(settings, map=settings.map | dict.fromkeys(words, ABSENT))
     class_rows = _count_class_rows(table, settings, join)
 
     def count_features(splines: bool) -> int:
@@ -135,9 +156,8 @@ def inspect_table(
         ]
     else:
         notes = []
-    notes += [
-        _describe_clipping(name, settings.source) for name in clip_gross_errors(table.columns, ())
-    ]
+    clipped = clip_gross_errors(table.columns, _list_kept_columns(settings.map))
+    notes += [_describe_clipping(name, settings.source) for name in clipped]
     is_padded = join.kind == "text" and are_padded_integers(table.identifiers)
     return TableInspection(
         settings,
@@ -169,9 +189,16 @@ def _count_class_rows(table: KeyedTable, settings: TableSettings, join: JoinRule
 def list_confirmed_columns(home: Path, settings: TableSettings) -> list[str]:
     """Return the columns whose outliers the owner has confirmed for the table's dataset."""
     dataset = DatasetRegistry(home).find(settings.original or settings.source)
-    recodes = {} if dataset is None else dataset.mapping.recodes
-    key = OUTLIERS_KEY_SUFFIX.removeprefix(":")
-    return [name for name, meanings in recodes.items() if meanings.get(key) == KEEP]
+    saved = {} if dataset is None else list_recodes(dataset.mapping)
+    return _list_kept_columns(saved | settings.map)
+
+
+def _list_kept_columns(mapping: Mapping[str, str]) -> list[str]:
+    return [
+        key.removesuffix(OUTLIERS_KEY_SUFFIX)
+        for key, meaning in mapping.items()
+        if key.endswith(OUTLIERS_KEY_SUFFIX) and meaning == KEEP
+    ]
 
 
 def _describe_clipping(name: str, source: str) -> str:
@@ -212,7 +239,7 @@ def load_table(settings: TableSettings, join: JoinRule) -> KeyedTable:
     else:
         notes = [f"Rows without {lacking} were skipped: {np.count_nonzero(~is_usable):,}."]
     notes += describe_partial_matches(settings.join_on, groups, join)
-    return KeyedTable(list(groups), columns, (*table.notes, *notes))
+    return KeyedTable(list(groups), columns, (*table.notes, *notes), table.unreadable)
 
 
 def load_prediction_rows(settings: TableSettings, join: JoinRule) -> KeyedTable:
@@ -331,30 +358,38 @@ def _read_rows(table: Table, settings: TableSettings, join: JoinRule) -> KeyedTa
     kinds = settings.columns | (
         {settings.target: CATEGORY if settings.classes else NUMBER} if settings.target else {}
     )
-    table = infer_column_formats(table, used=kinds)
-    identifiers = _read_identifiers(table, settings, join)
     places = {name: _locate_column(table, name) for name in kinds}
+    numeric = {table.names[places[name]]: name for name, kind in kinds.items() if kind == NUMBER}
+    aliases = {name: local for local, name in numeric.items()}
+    table = infer_column_formats(table, aliases | settings.map, used=numeric)
+    identifiers = _read_identifiers(table, settings, join)
     pieces: dict[str, list[NDArray[Any]]] = {name: [np.empty(0)] for name in kinds}
     invalid: Counter[str] = Counter()
+    unreadable: dict[tuple[str, str], list[int]] = {}
+    n_rows = 0
     for block in table.blocks():
         for name, kind in kinds.items():
             cells = block.columns[place := places[name]]
             if kind == NUMBER:
                 values, failures = table.parse_numbers(place, cells)
                 invalid[name] += len(failures)
+                for row in np.flatnonzero(np.isnan(values)).tolist():
+                    cell = cells[row]
+                    if f"{name}:{cell}" not in settings.map and not is_missing_marker(cell):
+                        unreadable.setdefault((name, cell), []).append(n_rows + row)
             else:
                 keys = {cell: category_key(cell, table.has_decimal_comma) for cell in set(cells)}
                 values = np.array([keys[cell] for cell in cells], object)
             pieces[name].append(values)
-    notes = [_remove_mapping_hint(note) for note in table.notes]
+        n_rows += len(block.lines)
+    notes = [_reword_mapping_hint(note) for note in table.notes]
     notes += [
         f"Cells of {name} that are not numbers count as missing: {count:,}."
         for name, count in invalid.items()
         if count
     ]
-    return KeyedTable(
-        identifiers, {name: np.concatenate(pieces.pop(name)) for name in kinds}, tuple(notes)
-    )
+    columns = {name: np.concatenate(pieces.pop(name)) for name in kinds}
+    return KeyedTable(identifiers, columns, tuple(notes), unreadable)
 
 
 def _merge_duplicates(values: NDArray[Any], groups: Sequence[list[int]], rule: str) -> NDArray[Any]:
@@ -374,8 +409,10 @@ def _merge_duplicates(values: NDArray[Any], groups: Sequence[list[int]], rule: s
     )
 
 
-def _remove_mapping_hint(note: str) -> str:
-    """Replace a note's offer to map a cell, because a vertical task has no value mappings."""
-    if "map" in get_options(note):
-        return f"{get_plain_text(note)} If that is wrong, correct the file."
-    return note
+def _reword_mapping_hint(note: str) -> str:
+    """Replace a note's command with the option --map, because `data map` takes no vertical task."""
+    entry = get_options(note).get("map")
+    if entry is None:
+        return note
+    hint = f"If that is wrong, offer, create or accept with: --map {quote(entry)}"
+    return attach_doubts(add_hint(get_plain_text(note), hint), list_doubts([note]))

@@ -1,4 +1,4 @@
-"""Notes on the values of new rows that a party's features clip, impute or do not know.
+"""Notes on the values of new rows that a party's features impute or do not know.
 
 They describe the party's own columns, and never leave its device.
 """
@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.profiling.missing_codes import FAR_DISTANCE
 from ..text.formatting import plural
-from .features import Columns, Feature, Ramp
+from .features import Columns, Feature, Ramp, list_ramps
 
 MIN_DISTINCT_VALUES: Final = 10
 """Number of different values from which a column's scale is judged as a whole."""
@@ -51,7 +51,7 @@ def describe_unusable_values(
     notes = []
     for name in dict.fromkeys(feature.column for feature in features):
         summary = summaries.get(name, ColumnSummary())
-        ramps = [each for each in features if isinstance(each, Ramp) and each.column == name]
+        ramps = list_ramps(features, name)
         is_missing = _find_missing(columns[name])
         present = columns[name][~is_missing]
         problems = [_describe_missing(is_missing, summary.missing_fraction)]
@@ -70,10 +70,10 @@ def mark_rows_without_inputs(features: Sequence[Feature], columns: Columns) -> N
 
 
 def mark_distant_rows(features: Sequence[Feature], columns: Columns) -> NDArray[np.bool_]:
-    """Return a mask of the rows with a value that clipping would change beyond recognition."""
+    """Return a mask of the rows with a value unlike all that the model has learned from."""
     is_distant = np.zeros(len(next(iter(columns.values()), ())), dtype=bool)
     for name in {each.column for each in features if isinstance(each, Ramp)}:
-        ramps = [each for each in features if isinstance(each, Ramp) and each.column == name]
+        ramps = list_ramps(features, name)
         values = columns[name]
         excess = np.maximum(ramps[0].low - values, values - ramps[-1].high)
         is_distant |= excess > FAR_DISTANCE * (ramps[-1].high - ramps[0].low)
@@ -122,7 +122,7 @@ def _describe_range(values: Floats, ramps: Sequence[Ramp]) -> str | None:
     beyond = values[excess > (0.0 if is_shifted else FAR_DISTANCE * (high - low))]
     if len(beyond):
         return (
-            f"values such as {beyond[0]:g} are clipped to the training range of {low:g} to {high:g} "
+            f"values such as {beyond[0]:g} lie outside the training range of {low:g} to {high:g} "
             f"({plural(len(beyond), 'row')}); check their unit"
         )
     if _is_too_small(values, ramps):

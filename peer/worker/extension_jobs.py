@@ -34,7 +34,7 @@ def run_extension_job(job: Job[JobResult], task: bytes, arrays: Arrays, home: st
 
         return run_study_job(job, task, arrays, home)
     if isinstance(job, VerticalJob):
-        from ..vertical.jobs import WORKER
+        from .vertical_worker import WORKER
 
         return WORKER.run_job(job, task, home)
     match job:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from peer.core import events as ev
 from peer.core.node import Node, NodeConfig
 from peer.core.vertical.coordinator import VerticalCoordinator
-from peer.core.vertical.jobs import AdvanceRun
+from peer.core.vertical.jobs import AdvanceRun, StartPrediction
 from peer.core.vertical.message_routing import FinishedRun
 from peer.core.vertical.stored_state import TableSettings, VerticalTask, VerticalTerms
 from peer.core.vertical.task_builder import build_offer, build_task
@@ -228,7 +228,7 @@ class VerticalSimulation:
         self.run(lambda: not self._queue and (not task.is_training_due or task.error is not None))
         return self.lead.status
 
-    def predict(self, source: str) -> FinishedRun:
+    def predict(self, source: str, keep_outliers: Sequence[str] = ()) -> FinishedRun:
         """Run a joint prediction by all parties for the rows in the label holder's file `source`,
         and return the result.
         """
@@ -236,7 +236,7 @@ class VerticalSimulation:
             self.lead,
             "predict",
             run_id="prediction",
-            table=replace(self.lead.task.table, source=source),
+            start=StartPrediction(replace(self.lead.task.table, source=source), keep_outliers),
         )
         self.run(lambda: self.lead.coordinator.predictions["prediction"] is not None)
         result = self.lead.coordinator.predictions.pop("prediction")

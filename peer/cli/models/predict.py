@@ -139,7 +139,15 @@ def predict(
         _reject_window(window_s)
         check_output(out, target, file)
         predict_jointly(
-            vertical, file, target, form, sheet, require_all, timezone, probabilities=probabilities
+            vertical,
+            file,
+            target,
+            form,
+            sheet,
+            require_all,
+            timezone,
+            probabilities=probabilities,
+            keep_outliers=keep_outliers,
         )
         return
     reject_vertical_options()

@@ -18,7 +18,8 @@ from ...terminal.output import get_output
 from ...terminal.short_form import format_request
 from ...terminal.vertical_tasks import format_offer
 from ...text.errors import ControlError, Exit
-from ..datasets.options import column_type_option, resolve_table, sheet_option
+from ..datasets.doubts import send_with_answers
+from ..datasets.options import column_type_option, resolve_table, sheet_option, value_map_option
 from ..root_command import Command, yes_option
 from ..tasks.display import require_consent
 from .options import bucket_option, duplicates_option, id_kind_option, timezone_option
@@ -31,6 +32,16 @@ if TYPE_CHECKING:
 def post_from_cli(path: str, **body: Any) -> dict[str, Any]:
     """Call `post_vertical` with the daemon of the current command."""
     return post_vertical(Control.of(get_output().home), path, **body)
+
+
+def post_with_answers(path: str, entries: dict[str, str], **body: Any) -> dict[str, Any]:
+    """Send a request with the mapping `entries`, and add the owner's answers to them."""
+
+    def send(mapping: dict[str, str]) -> dict[str, Any]:
+        with get_output().busy("reading the table"):
+            return post_from_cli(path, map=mapping, **body)
+
+    return send_with_answers(get_output(), send, entries, is_repeatable=True)
 
 
 def require_vertical_task(name: str) -> VerticalTaskStatus:
@@ -64,9 +75,15 @@ def require_vertical_task(name: str) -> VerticalTaskStatus:
 @duplicates_option
 @click.option("--drop", metavar="COLUMN", multiple=True, help="Exclude a column.")
 @column_type_option
+@value_map_option
 @sheet_option
 def offer(
-    file: str, to: str, sheet: str | None, kinds: Sequence[tuple[str, str]], **options: Any
+    file: str,
+    to: str,
+    sheet: str | None,
+    kinds: Sequence[tuple[str, str]],
+    meanings: Sequence[tuple[str, str]],
+    **options: Any,
 ) -> None:
     """Offer the columns of FILE to another device, which can then propose a vertical task.
 
@@ -74,10 +91,10 @@ def offer(
     else is sent until you accept a task. The offer replaces any earlier one to the same device.
     """
     out = get_output()
-    with out.busy("reading the table"):
-        offered = post_from_cli(
-            "/offers", source=resolve_table(out, file, sheet), to=to, kinds=dict(kinds), **options
-        )
+    source = resolve_table(out, file, sheet)
+    offered = post_with_answers(
+        "/offers", dict(meanings), source=source, to=to, kinds=dict(kinds), **options
+    )
     out.print_result(offered, *format_offer(offered, to))
     out.next(
         "chinwag status",
@@ -93,12 +110,20 @@ def offer(
 @sheet_option
 @timezone_option
 @duplicates_option
-def extend(name: str, source: str | None, sheet: str | None, **options: Any) -> None:
+@value_map_option
+def extend(
+    name: str,
+    source: str | None,
+    sheet: str | None,
+    meanings: Sequence[tuple[str, str]],
+    **options: Any,
+) -> None:
     """Train the vertical task TASK on the shared identifiers that it has not used yet. Changes to
     earlier rows are ignored.
     """
-    task = post_from_cli(
+    task = post_with_answers(
         f"/tasks/{require_vertical_task(name).id}/extend",
+        dict(meanings),
         source=resolve_table(get_output(), source, sheet),
         **options,
     )

@@ -17,9 +17,9 @@ from ...terminal.short_form import format_request
 from ...terminal.vertical_tasks import describe_cost, format_vertical_card, format_vertical_task
 from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
-from ..datasets.options import resolve_table
+from ..datasets.options import parse_mapping, resolve_table
 from ..tasks.display import require_consent
-from .commands import post_from_cli, require_vertical_task
+from .commands import post_from_cli, post_with_answers, require_vertical_task
 from .options import TABLE_PARAMETERS, reject_horizontal_options
 
 if TYPE_CHECKING:
@@ -45,6 +45,7 @@ def create_vertical_task(out: CommandOutput, name: str, chosen: NewOptions) -> N
         *TABLE_PARAMETERS,
         "target",
         "kinds",
+        "meanings",
         "size",
         "components",
         "is_sure",
@@ -53,10 +54,10 @@ def create_vertical_task(out: CommandOutput, name: str, chosen: NewOptions) -> N
     reject_horizontal_options(shared)
     request = _build_creation_request(out, name, chosen)
     is_preview = chosen.is_dry_run or not chosen.is_sure
-    with out.busy("reading the table"):
-        task: VerticalTaskStatus = view_response(
-            post_from_cli("/tasks", is_dry_run=is_preview, **request)
-        )
+    entries = dict(chosen.meanings)
+    task: VerticalTaskStatus = view_response(
+        post_with_answers("/tasks", entries, is_dry_run=is_preview, **request)
+    )
     if chosen.is_dry_run:
         out.print_info(
             *format_vertical_card(out, task, reuses_identifiers=chosen.reuse_identifiers), ""
@@ -66,7 +67,7 @@ def create_vertical_task(out: CommandOutput, name: str, chosen: NewOptions) -> N
     out.print_info(*_format_consent_request(out, task, task.source, chosen.reuse_identifiers), "")
     if is_preview:
         require_consent(out, False, "Create this task and take part in it?")
-        task = view_response(post_from_cli("/tasks", **request))
+        task = view_response(post_with_answers("/tasks", entries, **request))
     record_creation(out, task.id)
     out.print_result(
         unwrap_response(task) | {"changed": True}, f"Created {out.strong(name)} ({task.id[:8]})."
@@ -115,7 +116,7 @@ def accept_vertical_task(
     """Take part in a vertical task with the options of `chinwag task accept`, after asking the
     owner.
     """
-    reject_horizontal_options((*TABLE_PARAMETERS, "is_sure"))
+    reject_horizontal_options((*TABLE_PARAMETERS, "texts", "is_sure"))
     source = resolve_table(out, chosen.source, chosen.sheet)
     predictions = chosen.predictions
     if predictions is not None:
@@ -130,8 +131,9 @@ def accept_vertical_task(
             value_proc=check_policy,
         )
     require_consent(out, chosen.is_sure, "Take part in this task?")
-    response = post_from_cli(
+    response = post_with_answers(
         f"/tasks/{task.id}/accept",
+        parse_mapping(chosen.texts),
         source=source,
         predictions=predictions,
         disclose_values=chosen.disclose_values or None,
@@ -185,13 +187,16 @@ def predict_jointly(
     timezone: str | None,
     *,
     probabilities: bool = False,
+    keep_outliers: tuple[str, ...] = (),
 ) -> None:
     """Write the rows of `file` to `target` with the predictions of a vertical task, which its
     partners help to compute.
     """
     from ..models.input_source import open_source
 
-    reject_horizontal_options((*TABLE_PARAMETERS, "name", "target", "form", "probabilities"))
+    reject_horizontal_options(
+        (*TABLE_PARAMETERS, "name", "target", "form", "probabilities", "keep_outliers")
+    )
     out = get_output()
     with open_source(file, sheet) as source:
         response = post_from_cli(
@@ -199,6 +204,7 @@ def predict_jointly(
             source=resolve_source(source),
             timezone=timezone,
             probabilities=probabilities,
+            keep_outliers=keep_outliers,
         )
         result = read_predictions(response, require_all=require_all)
         _write_predictions(source, task.join_on, result, target, form)

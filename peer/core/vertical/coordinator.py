@@ -270,10 +270,10 @@ class VerticalCoordinator(Extension):
         return actions
 
     def _predict(
-        self, now: Seconds, task: VerticalTask, run_id: str, table: TableSettings
+        self, now: Seconds, task: VerticalTask, run_id: str, start: StartPrediction
     ) -> list[Action]:
         self.predictions[run_id] = None
-        return self._runs.start(task, StartPrediction(table), now, run_id)
+        return self._runs.start(task, start, now, run_id)
 
     def _save(self, task: VerticalTask, *records: KeepGrant | StoreValue) -> list[Action]:
         self.tasks[task.id] = task

@@ -19,9 +19,10 @@ class StartTraining(Struct, frozen=True):
 
 
 class StartPrediction(Struct, frozen=True):
-    """The lead predicts the rows of a table."""
+    """The lead predicts the rows of a table, whatever the values of the columns `keep_outliers`."""
 
     rows: TableSettings
+    keep_outliers: Sequence[str] = ()
 
 
 class StartAnswer(Struct, frozen=True):
@@ -104,9 +105,10 @@ class InspectTable(Job[TableInspected], frozen=True):
 
 
 class TableChecked(JobResult, frozen=True):
-    """The settings of a table, completed by the id and name of its privacy budget."""
+    """The settings of a table, completed by the id and name of its privacy budget, and notes."""
 
     table: TableSettings
+    notes: Sequence[str]
 
 
 class CheckTable(Job[TableChecked], frozen=True):

@@ -41,6 +41,8 @@ class TableSettings(Struct, frozen=True):
     """The name of the source in the privacy budget."""
     original: str = ""
     """The upload of which `source` is a lasting copy, if it is one."""
+    map: dict[str, str] = field(default_factory=dict)
+    """The owner's readings of cells in numeric columns, such as {"chol:0": "NA"}."""
 
 
 class LocalOffer(Struct, frozen=True):

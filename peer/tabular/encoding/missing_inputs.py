@@ -89,6 +89,13 @@ class MissingInputs:
         return list(dict.fromkeys(each.name for each in columns if self.mark(row, each)[0]))
 
 
+def is_missing_marker(cell: str) -> bool:
+    """Return True if a cell is a word or a code that commonly stands for a missing number."""
+    text = unwrap_cell(cell)
+    number = parse_formatted_number(text)
+    return text.lower() in NUMERIC_MISSING or (number is not None and number.value in CODES)
+
+
 def count_unreadable(mapped: MappedTable, block: Block, name: str, values: Floats) -> Counter[str]:
     """Count the cells of a numeric column that became missing `values` (n,), although they are no
     known marker or code, and the owner has not said what they mean.
@@ -98,9 +105,6 @@ def count_unreadable(mapped: MappedTable, block: Block, name: str, values: Float
         return Counter()
     counts = Counter(compress(mapped.get_cells(block, name), is_missing.tolist()))
     for cell in list(counts):
-        text = unwrap_cell(cell)
-        number = parse_formatted_number(text)
-        is_code = number is not None and number.value in CODES
-        if is_code or text.lower() in NUMERIC_MISSING or f"{name}:{cell}" in mapped.mapping:
+        if is_missing_marker(cell) or f"{name}:{cell}" in mapped.mapping:
             del counts[cell]
     return counts

@@ -8,7 +8,7 @@ import asyncio
 import math
 import secrets
 import shlex
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from datetime import date, timedelta
 from pathlib import Path
@@ -29,16 +29,20 @@ from protocol.wire import WireError
 from ...core.events import ExtensionCommand
 from ...core.tasks.owner_decision import OwnerDecision
 from ...core.vertical.coordinator import VerticalCoordinator
-from ...core.vertical.jobs import CheckTable, InspectTable, WritePredictions
+from ...core.vertical.jobs import CheckTable, InspectTable, StartPrediction, WritePredictions
 from ...core.vertical.stored_state import TableSettings, VerticalTask, VerticalTerms
 from ...core.vertical.task_builder import TableInspection, build_offer, build_task
 from ...core.vertical.task_summary import OFFER_DISCLOSURE
+from ...home.dataset_mappings import WantedColumn, is_number_or_missing, list_recodes
 from ...learning.errors import DataError, describe_os_error
+from ...learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
 from ...operations.commands import resolve_peer, submit_command
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel, VerticalTaskStatus
 from ...schemas.responses.vertical import JointPredictions
+from ...tabular.mapping.column_names import split_key
 from ...text.errors import ControlError, Exit, NotFound
+from ...text.reading_doubt import format_map_options, list_doubts, require_answers
 from ...text.user_messages import UserMessage, add_hint, get_plain_text, suggest_options
 from ...vertical.protocol_generators import CURRENT_DAY
 from ...vertical.table_copies import copy_if_uploaded, delete_unused_copies
@@ -62,7 +66,8 @@ class JoinedTable(RequestModel, frozen=True, kw_only=True):
     (`join_on`) that matches rows across devices.
 
     `source` is a file, or the name or id of a dataset. With `bucket_s`, rows are matched by time
-    intervals of that many seconds. With `is_dry_run`, the table is only validated.
+    intervals of that many seconds. `map` says how cells of numeric columns are read, and answers
+    doubts. With `is_dry_run`, the table is only validated.
     """
 
     source: str
@@ -73,6 +78,7 @@ class JoinedTable(RequestModel, frozen=True, kw_only=True):
     duplicates: Literal["first", "last", "mean"] | None = None
     drop: tuple[str, ...] = ()
     kinds: dict[str, str] = msgspec.field(default_factory=dict)
+    map: dict[str, str] = msgspec.field(default_factory=dict)
     is_dry_run: bool = False
 
     def choose_rule(self, default: JoinRule) -> JoinRule:
@@ -123,6 +129,7 @@ class VerticalSource(RequestModel, frozen=True):
     source: str | None = None
     timezone: str | None = None
     duplicates: Literal["first", "last", "mean"] | None = None
+    map: dict[str, str] = msgspec.field(default_factory=dict)
 
     def apply_to(self, table: TableSettings) -> TableSettings:
         if self.source and self.source != table.source:
@@ -131,15 +138,17 @@ class VerticalSource(RequestModel, frozen=True):
             table,
             timezone=self.timezone or table.timezone,
             duplicates=self.duplicates or table.duplicates,
+            map=table.map | self.map,
         )
 
 
 class PredictionRows(VerticalSource, frozen=True):
     """A request to predict the rows of a local file. `probabilities` adds a column for each
-    class.
+    class. The columns `keep_outliers` are predicted even far from the training rows.
     """
 
     probabilities: bool = False
+    keep_outliers: tuple[str, ...] = ()
 
 
 class VerticalAcceptance(VerticalSource, frozen=True):
@@ -230,10 +239,12 @@ class VerticalApi:
                 "To keep them, use --id-kind text.",
             )
             inspection = replace(inspection, notes=(*inspection.notes, note))
+        command = ["data", "offer", body.source, "--join-on", body.join_on, "--to", body.to]
+        _require_settled(inspection.table, inspection.notes, body.map, command)
         with _translate_errors():
             offer = build_offer(inspection, join)
         if not body.is_dry_run:
-            async with self._retain(offer.table) as table:
+            async with self._retain(offer.table, body.map) as table:
                 await submit_command(
                     self._daemon,
                     ExtensionCommand(
@@ -296,6 +307,10 @@ class VerticalApi:
             raise ControlError(
                 f"There is already a task called {body.name}.", "choose another name", Exit.USAGE
             )
+        command = ["task", "new", body.name, "--data", body.source, "--join-on", body.join_on]
+        command += ["--with", ",".join(body.partners)]
+        command += ["--model", "pca"] if body.target is None else ["--target", body.target]
+        _require_settled(inspection.table, inspection.notes, body.map, command)
         options = {
             name: getattr(body, name)
             for name in ("name", "about", "model", "splines", "size", "alpha")
@@ -310,7 +325,7 @@ class VerticalApi:
                 **options,
             )
         if not body.is_dry_run:
-            async with self._retain(task.table) as table:
+            async with self._retain(task.table, body.map) as table:
                 for namesake in namesakes:
                     await self._submit("leave", namesake, erase=True)
                 await self._submit(
@@ -348,7 +363,7 @@ class VerticalApi:
                 remedy,
                 Exit.REFUSED,
             )
-        async with self._retain(await self._replace_source(task, body)) as table:
+        async with self._retain(await self._check_table(task, body, "accept"), body.map) as table:
             return await self._submit("accept", task, terms=terms, table=table)
 
     async def answer(self, request: Request, body: PredictionApproval) -> Mapping[str, Any]:
@@ -375,7 +390,7 @@ class VerticalApi:
                 f"chinwag task accept {quote(task.card.name)}",
                 Exit.REFUSED,
             )
-        async with self._retain(await self._replace_source(task, body)) as table:
+        async with self._retain(await self._check_table(task, body, "extend"), body.map) as table:
             return await self._submit("extend", task, table=table)
 
     async def leave(self, request: Request, body: VerticalDeparture) -> Mapping[str, Any]:
@@ -384,7 +399,7 @@ class VerticalApi:
         This stops joint predictions, but statistics already sent to the task's creator remain
         there.
         """
-        async with self._retain(None):
+        async with self._retain(None, {}):
             return await self._submit("leave", self._resolve(request), erase=body.erase)
 
     async def predict(self, request: Request, body: PredictionRows) -> JointPredictions:
@@ -399,6 +414,11 @@ class VerticalApi:
                 "leave out --probabilities",
                 Exit.USAGE,
             )
+        numeric = [name for name in _list_numeric_columns(task.table) if name != task.table.target]
+        for name in set(body.keep_outliers).difference(numeric):
+            sentence = f"This device has no numeric input {name!r} in {task.card.name}."
+            remedy = f"name one of {', '.join(numeric)}" if numeric else None
+            raise ControlError(sentence, remedy, Exit.USAGE)
         return await self._predict(task, body)
 
     async def predict_file(self, request: Request) -> Response:
@@ -437,7 +457,8 @@ class VerticalApi:
             )
         coordinator, run_id = self._coordinator, secrets.token_hex(8)
         try:
-            await self._submit("predict", task, run_id=run_id, table=body.apply_to(task.table))
+            start = StartPrediction(body.apply_to(task.table), body.keep_outliers)
+            await self._submit("predict", task, run_id=run_id, start=start)
             while (result := coordinator.predictions[run_id]) is None:
                 if coordinator is not self._coordinator:
                     raise ControlError("This device has joined another network.", None, Exit.FAILED)
@@ -468,9 +489,11 @@ class VerticalApi:
         )
 
     @asynccontextmanager
-    async def _retain(self, table: TableSettings | None) -> AsyncIterator[TableSettings | None]:
+    async def _retain(
+        self, table: TableSettings | None, answers: Mapping[str, str]
+    ) -> AsyncIterator[TableSettings | None]:
         """Yield `table` with a source that later uploads do not affect, and afterwards delete the
-        copies that nothing reads.
+        copies that nothing reads. The table's dataset remembers the `answers`.
         """
         home = self._daemon.home.path
         async with self._copies_lock:  # A new copy looks unused until its offer or task is stored.
@@ -485,6 +508,9 @@ class VerticalApi:
                     # If a dataset used to read this file, the table would otherwise follow that
                     # dataset to its new one.
                     await self._daemon.datasets.register([table.source])
+                columns = [WantedColumn(name, True) for name in _list_numeric_columns(table)]
+                source = table.original or table.source
+                self._daemon.datasets.remember_mapping(source, answers, columns)
             yield table
             await asyncio.to_thread(
                 delete_unused_copies,
@@ -535,8 +561,9 @@ class VerticalApi:
     async def _inspect(
         self, body: JoinedTable, join: JoinRule, target: str | None = None, model: str | None = None
     ) -> TableInspection:
+        mapping = self._load_saved_readings(body.source) | body.map
         table = TableSettings(
-            body.source, body.join_on, body.timezone, body.duplicates, target=target
+            body.source, body.join_on, body.timezone, body.duplicates, target=target, map=mapping
         )
         dataset = await self._daemon.datasets.inspect(body.source)
         withheld = []
@@ -549,22 +576,58 @@ class VerticalApi:
         job = InspectTable(table, join.encode(), model, (*body.drop, *withheld), body.kinds)
         return (await self._daemon.read_file(job)).inspection
 
-    async def _replace_source(
-        self, task: VerticalTask, body: VerticalSource
+    def _load_saved_readings(self, source: str) -> dict[str, str]:
+        """Return the readings of cells as numbers or as missing that a source's dataset keeps."""
+        dataset = self._daemon.datasets.registry.find(source)
+        saved = {} if dataset is None else list_recodes(dataset.mapping)
+        return {key: meaning for key, meaning in saved.items() if is_number_or_missing(meaning)}
+
+    async def _check_table(
+        self, task: VerticalTask, body: VerticalSource, verb: str
     ) -> TableSettings | None:
-        """Validate a requested change to a vertical task's local data file, and return the new data
-        settings, or None if nothing changes.
+        """Validate the table with which a task would go on, and return its settings, or None if
+        nothing changes. A table that the task has already read keeps its reading.
         """
-        if body.apply_to(task.table) == task.table:
+        table = body.apply_to(task.table)
+        is_new = task.decision == OwnerDecision.OFFERED or table.source != task.table.source
+        if is_new:
+            table = replace(table, map=task.table.map | self._load_saved_readings(table.source))
+            table = body.apply_to(table)
+        elif table == task.table:
             return None
-        job = CheckTable(body.apply_to(task.table), task.card.join.encode())
-        return (await self._daemon.read_file(job)).table
+        checked = await self._daemon.read_file(CheckTable(table, task.card.join.encode()))
+        command = ["task", verb, task.card.name, *(["--data", body.source] if body.source else [])]
+        _require_settled(table, checked.notes if is_new else (), body.map, command)
+        return checked.table
 
     async def _submit(self, verb: str, task: VerticalTask, **arguments: Any) -> dict[str, Any]:
         await submit_command(
             self._daemon, ExtensionCommand(VERTICAL, verb, {"task": task, **arguments})
         )
         return self._coordinator.describe(task)
+
+
+def _list_numeric_columns(table: TableSettings) -> list[str]:
+    names = [name for name, kind in table.columns.items() if kind == "number"]
+    return names if table.target is None or table.classes else [*names, table.target]
+
+
+def _require_settled(
+    table: TableSettings, notes: Sequence[str], given: Mapping[str, str], command: Sequence[str]
+) -> None:
+    """Raise ControlError if a `given` mapping entry does not apply, or if the notes on a table
+    carry a doubt. `command` holds the words of the command that takes the answers.
+    """
+    names = _list_numeric_columns(table)
+    for key, meaning in given.items():
+        is_kept = key.endswith(OUTLIERS_KEY_SUFFIX) and meaning == KEEP
+        if split_key(key, names)[1] is None or not (is_kept or is_number_or_missing(meaning)):
+            sentence = (
+                f"A vertical task maps only cells of its numeric columns, not {key}={meaning}."
+            )
+            raise ControlError(sentence, "write COLUMN:CELL=NUMBER or COLUMN:CELL=NA", Exit.USAGE)
+    typed = f"{shlex.join(['chinwag', *command])} {format_map_options(given)}"
+    require_answers(list_doubts(notes), typed.rstrip())
 
 
 def _list_notes(task: VerticalTask, inspection: TableInspection) -> list[str]:

@@ -115,3 +115,38 @@ def test_fallback_has_the_base_rate_of_the_leads_own_rows(split_table):
     run = table.predict(~is_known)
     assert not run.arrays["is_joint"].any()
     assert run.arrays["outputs"][:, 1].mean() == pytest.approx((table.y == "yes").mean(), abs=0.04)
+
+
+def change_first_row(table, party, name, value):
+    column = table.X[:, int(name[1])].astype(object)
+    column[0] = value
+    return table.write(party, name=None if party else "new", **{name: column}).source
+
+
+@pytest.mark.parametrize("splines", [False, True])
+def test_value_beyond_the_training_range_is_extrapolated_or_withheld(split_table, splines):
+    table = split_table(classes=0, rows=1000)
+    table.train(OPEN, splines=splines)
+    rest = table.X[0, 1:].sum()
+
+    def predict(value, *kept):
+        run = table.simulation.predict(change_first_row(table, 0, "x0", value), kept)
+        assert np.isfinite(run.arrays["outputs"][1:]).all()
+        return run.arrays["outputs"][0, 0]
+
+    assert predict(40.0) == pytest.approx(rest + 40.0, abs=2.0)
+    assert np.isnan(predict(-127.0))
+    assert np.isnan(predict("l4.5"))
+    assert np.isfinite(predict(""))
+    assert np.isnan(predict(100.0, "x1"))
+    assert predict(100.0, "x0") == pytest.approx(rest + 100.0, abs=5.0)
+
+
+def test_partners_distant_value_gets_no_prediction_however_small_its_weight(split_table):
+    table = split_table(classes=0)
+    table.y -= table.X[:, 2]
+    table.tables = [table.write(0), table.write(1)]
+    table.train(OPEN)
+    change_first_row(table, 1, "x2", -127.0)
+    outputs = table.predict(slice(50)).arrays["outputs"]
+    assert np.flatnonzero(np.isnan(outputs)).tolist() == [0]

@@ -119,7 +119,7 @@ def test_misspelled_exclusion_is_refused_rather_than_ignored(write):
         table_loader.inspect_table(write("id,Age\na,31\nb,47\n"), TEXT, drop=["age"])
 
 
-def test_missing_value_codes_are_reported_without_a_mapping_command(write):
+def test_missing_value_codes_are_reported_with_an_option(write):
     rows = "".join(
         f"p{k},{-999 if k < 5 else 20 + k % 9},{-999 if k < 5 else k % 7}\n" for k in range(60)
     )
@@ -127,4 +127,11 @@ def test_missing_value_codes_are_reported_without_a_mapping_command(write):
         write("id,temp,unused\n" + rows, columns={"temp": "number"}), TEXT
     ).notes
     assert note.startswith("temp: -999")
-    assert note.endswith("If that is wrong, correct the file.")
+    assert note.endswith("--map temp:-999=-999")
+
+
+def test_only_a_frequent_word_of_the_training_rows_stands_for_a_missing_number(write):
+    cells = ["later"] * 5 + ["oops"] + [str(20 + k % 90) for k in range(400)]
+    rows = "".join(f"p{k},{cell}\n" for k, cell in enumerate(cells))
+    settings = table_loader.inspect_table(write(f"id,temp\n{rows}"), TEXT).table
+    assert table_loader.load_prediction_rows(settings, TEXT).unreadable == {("temp", "oops"): [5]}

@@ -231,3 +231,74 @@ def test_standing_consent_proposes_no_label_while_a_doubt_is_open(sites):
     create_task(sites, "standing", 71)
     _wait_until(lambda: "chol: 0 stands apart" in json.dumps(sites.run(1, "status")))
     assert sites.find(1, "tasks", "standing")["classes"] == ["no", "yes"]
+
+
+def save_vertical_tables(sites, name):
+    """Save the tables of a lead and a partner. Each has a column in which 0 stands for missing."""
+    random = np.random.default_rng(80)
+    values = random.normal(230, 25, (600, 4)).round()
+    frame = pd.DataFrame(values, columns=["chol", "ldl", "hdl", "urea"])
+    frame["risk"] = frame.chol + frame.ldl + frame.hdl
+    frame["id"] = [f"{name}-{row}" for row in range(600)]
+    frame.loc[::5, ["chol", "ldl"]] = 0
+    lead = sites.save(f"{name}-lead", frame[["id", "chol", "risk"]])
+    return lead, sites.save(f"{name}-lab", frame[["id", "ldl", "hdl", "urea"]]), frame
+
+
+def test_vertical_task_is_offered_created_and_accepted_only_with_answers(sites):
+    lead, partner = (control.get("/status")["name"] for control in sites.controls[:2])
+    own, other, frame = save_vertical_tables(sites, "v")
+
+    def get_state(index):
+        return sites.controls[index].get("/status").get("vertical") or {"offers": [], "tasks": []}
+
+    offer = ["data", "offer", other, "--join-on", "id", "--to", lead]
+    if_so, _ = sites.refuse(1, *offer)
+    assert not get_state(0)["offers"]
+    sites.run(1, *offer, "--map", "ldl=hdl", code=2)
+    sites.run(1, *if_so)
+    sites.run(1, *offer)  # The dataset remembers the answer.
+    _wait_until(lambda: get_state(0)["offers"])
+
+    options = ["--data", own, "--join-on", "id", "--with", partner, "--target", "risk", "--yes"]
+    if_so, _ = sites.refuse(0, "task", "new", "risk", *options)
+    assert not get_state(0)["tasks"]
+    sites.run(0, *if_so)
+    _wait_until(lambda: get_state(1)["tasks"])
+
+    frame.loc[1::5, "urea"] = 0
+    newer = sites.save("newer", frame[["id", "ldl", "hdl", "urea"]])
+    terms = ["--predictions", "9999/day", "--disclose-values", "--yes"]
+    if_so, _ = sites.refuse(1, "task", "accept", "risk", "--data", newer, *terms)
+    assert if_so[-1] == "urea:0=NA"
+    assert get_state(1)["tasks"][0]["state"] == "offered"
+    sites.run(1, *if_so)
+
+    task = chinwag.VerticalTask("risk", home=sites.homes[0]).wait(120)
+    rows = frame.loc[[0, 1], ["id", "chol"]].assign(chol=[0, 1500])
+    with pytest.warns(chinwag.NetworkWarning, match="--keep-outliers"):
+        predicted = task.predict(rows)["prediction"]
+    assert predicted[0] == pytest.approx(460 + frame.hdl[0], abs=20)
+    assert np.isnan(predicted[1])
+    command = ["predict", sites.save("rows", rows), "--task", "risk", "--keep-outliers"]
+    sites.run(0, *command, "ldl", code=2)
+    kept = float(sites.run(0, *command, "chol")["prediction"])
+    assert kept == pytest.approx(1500 + frame.ldl[1] + frame.hdl[1], rel=0.05)
+
+
+def test_vertical_offer_in_python_takes_the_answer_and_the_stored_encoding(sites):
+    _, path, frame = save_vertical_tables(sites, "w")
+    offer = {
+        "join_on": "id",
+        "to": sites.controls[0].get("/status")["name"],
+        "home": sites.homes[2],
+    }
+    with pytest.raises(ValueError, match=r"mapping=\{'ldl:0': 'NA'\}"):
+        chinwag.VerticalTask.offer(frame[["id", "ldl"]], **offer)
+    assert chinwag.VerticalTask.offer(frame[["id", "ldl"]], mapping={"ldl:0": "NA"}, **offer)
+
+    frame[["id", "hdl"]].rename(columns={"hdl": "größe"}).to_csv(
+        path, index=False, encoding="cp1252"
+    )
+    sites.run(2, "data", "add", f"{path}#encoding=cp1251")
+    assert chinwag.VerticalTask.offer(path, **offer) == ["größe".encode("cp1252").decode("cp1251")]

@@ -1,0 +1,8 @@
+"""The trainer's executor of vertical jobs, which reads each file as its dataset does."""
+
+from typing import Final
+
+from ..vertical.jobs import VerticalWorker
+from .remembered_headers import restore_header
+
+WORKER: Final = VerticalWorker(restore_header)
