@@ -19,6 +19,7 @@ from peer.learning.input_limits import LimitCheck, find_input_limits
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.io.memory_source import MemorySource
 from peer.tabular.io.table import read_table
+from peer.tabular.profiling.column_format_detector import find_column_codes
 from peer.tabular.profiling.column_types import IDENTIFIER_NAME, accepts_encoded_features
 from peer.tabular.profiling.outliers import find_column_outliers
 from peer.tabular.refused_rows import RefusedRows
@@ -128,20 +129,20 @@ class InputValidationMixin:
         self._is_log = is_frame and self._is_auto_model() and _has_time_axis(X)
         if not kind.has_target:
             X = self._validate_input(X, is_first=is_first)
-            if is_frame:
-                self._warn_of_outliers(X)
+            self._warn_of_suspects(X, is_frame=is_frame)
             return X
         X, y = self._validate_input(X, y, is_first=is_first, y_numeric=self._does == "estimates")
         self._sites = choose_sites(self._sites, self.__dict__.pop("_groups", None), len(X))
-        if is_frame:
-            self._warn_of_outliers(X, y)
+        self._warn_of_suspects(X, y, is_frame=is_frame)
         if kind.is_count and (y < 0.0).any():
             raise ValueError(f"{self._name()} models counts, but y has a negative value")
         return X, y
 
-    def _warn_of_outliers(self, X: Any, y: Any = None) -> None:
-        """Warn of values that lie far from all others, as for a file. X is an encoded data frame,
-        and y its target.
+    def _warn_of_suspects(self, X: Any, y: Any = None, *, is_frame: bool) -> None:
+        """Warn of codes for missing values in the encoded rows, and of the outliers of a frame.
+
+        A file's doubts stop its rows from being shared. A fit without a task shares none, and
+        scikit-learn's contract lets it refuse no finite number. On a task, the daemon asks instead.
         """
         if self._is_categorical():
             return
@@ -160,16 +161,18 @@ class InputValidationMixin:
         notes = []
         for name, values in columns.items():
             if IDENTIFIER_NAME.search(name):
-                outliers = []
-            else:
-                outliers = find_column_outliers(np.asarray(values, np.float64))
-            notes += [f"{name}: {value:.15g}" for value in outliers]
+                continue
+            values = np.asarray(values, np.float64)
+            suspects = set() if self._on_card else set(find_column_codes(values))
+            if is_frame:
+                suspects.update(find_column_outliers(values))
+            notes += [f"{name}: {value:.15g}" for value in sorted(suspects)]
         if notes:
             listed = "; ".join(notes[:MAX_LISTED_OUTLIERS])
             if len(notes) > MAX_LISTED_OUTLIERS:
                 listed += f"; and {len(notes) - MAX_LISTED_OUTLIERS} more"
             warn_caller(
-                f"Values that stand apart from all others are used as they are ({listed}). Check them for errors.",
+                f"Values that stand apart from all others are used as they are ({listed}). Check them for errors, and write NaN for a missing value.",
                 UserWarning,
             )
 

@@ -17,12 +17,13 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from protocol.cards.tasks import Task
+from protocol.cards.tasks import Column, Task
 
 from .encoded_dataset import MAX_VALUE, OwnColumn, OwnValues, Rows
 from .errors import DataError
 from .fitted_models import Model
 from .learned_ranges import MIN_DEVIATIONS, read_pooled_scales
+from .missing_value_codes import LARGE_CODES, LOOSE_PROBE, USUAL_DEVIATIONS
 from .stats.class_ranges import CLASS_RANGES
 from .stats.sufficient_statistics import Floats
 from .stats.unit_mismatch import list_measurements
@@ -68,15 +69,23 @@ MIN_DISTINCT_VALUES: Final = 10
 mean by this factor.
 """
 
+RANGE_SLACK: Final = 0.1
+"""The distance beyond a declared range, in its widths, up to which a clipped value is predicted."""
+
+_ERROR_CODES: Final = np.array([*LARGE_CODES, LOOSE_PROBE])
+
 
 class ColumnLimits(NamedTuple):
     """The lowest and the highest value of a column that is predicted. `scale` is the magnitude of
-    its values if a batch can be judged by it, and otherwise 0.
+    its values if a batch can be judged by it, and otherwise 0. An error code, such as 999, is
+    predicted only from `code_low` to `code_high`.
     """
 
     low: float
     high: float
     scale: float
+    code_low: float = -MAX_VALUE
+    code_high: float = MAX_VALUE
 
 
 InputLimits = Mapping[str, ColumnLimits]
@@ -128,7 +137,7 @@ def find_input_limits(model: Model, own: OwnValues | None = None) -> dict[str, C
     max_deviations = max(float(model.about.get("rows") or 0.0) ** 0.5, MIN_DEVIATIONS)
     knows_all_kinds = _knows_all_kinds(model, own)
     class_ranges = model.about.get(CLASS_RANGES, {})
-    limits = {}
+    limits: dict[str, ColumnLimits] = {}
     for name, (mean, deviation) in read_pooled_scales(model).items():
         if name in own.confirmed:
             continue
@@ -155,8 +164,41 @@ def find_input_limits(model: Model, own: OwnValues | None = None) -> dict[str, C
             # A log that lists its newest row first has falling counters.
             above = _leave_room(above, bound, column.high - mean, is_open=column.trend != 0)
         scale = _find_scale(mean, deviation, column)
-        limits[name] = ColumnLimits(*(_round(each) for each in (mean - below, mean + above, scale)))
+        code_low, code_high = _find_code_range(mean, deviation, column)
+        bounds = mean - below, mean + above, scale, code_low, code_high
+        limits[name] = ColumnLimits(*map(_round, bounds))
+    for declared in model.task.columns if model.task.has_private_sums else ():
+        if declared.source is None and declared.name not in own.confirmed:
+            limits |= _narrow_to_range(limits, declared, own.columns.get(declared.name))
     return limits
+
+
+def _narrow_to_range(limits: InputLimits, column: Column, own: OwnColumn | None) -> InputLimits:
+    """Return a column's limits, ending near the declared range at which the model clips it.
+
+    A side stays as it is if the device's own rows reach it, because training has clipped them too.
+    """
+    if column.low is None or column.high is None:
+        return {}
+    narrowed = limits.get(column.name, ColumnLimits(-MAX_VALUE, MAX_VALUE, 0.0))
+    slack = RANGE_SLACK * (column.high - column.low)
+    if own is None or own.low > column.low:
+        narrowed = narrowed._replace(low=max(narrowed.low, _round(column.low - slack)))
+    if own is None or own.high < column.high:
+        narrowed = narrowed._replace(high=min(narrowed.high, _round(column.high + slack)))
+    return {column.name: narrowed}
+
+
+def _find_code_range(mean: float, deviation: float, own: OwnColumn | None) -> tuple[float, float]:
+    """Return the range in which a number that has the form of an error code may be measured."""
+    below = above = USUAL_DEVIATIONS * deviation
+    has_low_tail, has_high_tail = _find_tails(mean, deviation, own)
+    if own is not None:
+        has_low_tail = has_low_tail or own.trend < 0 or mean - own.low > below
+        has_high_tail = has_high_tail or own.trend != 0 or own.high - mean > above
+    low = -MAX_VALUE if has_low_tail else mean - below
+    high = MAX_VALUE if has_high_tail else mean + above
+    return low, high
 
 
 def _knows_all_kinds(model: Model, own: OwnValues) -> bool:
@@ -252,7 +294,10 @@ class LimitCheck:
                 f"its whole column is far from the usual {limits.scale:.3g}, as in another unit"
             )
             if not len(rows):
-                rows = np.flatnonzero((values < limits.low) | (values > limits.high))
+                is_beyond = (values < limits.low) | (values > limits.high)
+                is_unusual = (values < limits.code_low) | (values > limits.code_high)
+                is_beyond[is_unusual] |= np.isin(values[is_unusual], _ERROR_CODES)
+                rows = np.flatnonzero(is_beyond)
                 problem = "the model has learned from nothing like it"
             if len(rows):
                 yield Objection(name, rows, f"{name} is {values[rows[0]]:.12g}, and {problem}")

@@ -324,6 +324,15 @@ class DayCounts:
         return [part for part in CYCLES if not is_covered[part]]
 
 
+def mark_placeholders(days: Ints, trained: DateRange | None) -> NDArray[np.bool_]:
+    """Return a mask of the placeholders among new days, given the range of the training rows."""
+    is_placeholder = (days < PLAUSIBLE_DAYS.start) | (days >= PLAUSIBLE_DAYS.stop)
+    if trained is not None:
+        is_distant = trained.is_far_from(days) & (trained.measure_distance(days) > MIN_GAP_DAYS)
+        is_placeholder |= is_distant & np.isin(days, list(KNOWN_PLACEHOLDERS))
+    return is_placeholder
+
+
 def list_missing_days(overrides: Mapping[str, str]) -> list[int]:
     """Return the days that the user has declared missing, such as 2999-12-31 in {"2999-12-31":
     "NA"}.
@@ -354,21 +363,30 @@ def _find_iso_day(text: str) -> int | None:
 
 
 def describe_placeholders(
-    name: str, counts: DayCounts, days: Sequence[int], command: str, *, is_doubt: bool = False
+    name: str,
+    counts: DayCounts,
+    days: Sequence[int],
+    command: str,
+    *,
+    is_doubt: bool = False,
+    proven: Collection[int] = (),
 ) -> list[str]:
     """Return a warning for each suspected placeholder that was read as a date.
 
     `command` takes a mapping as its next argument, and is empty if the user cannot give one. The
-    warnings carry doubts if `is_doubt`, as for dates from which ages are computed.
+    warnings carry doubts if `is_doubt`, as in training rows. Those on the days `proven` need no
+    answer.
     """
     notes = []
     for day in days[:MAX_LISTED_DAYS]:
         text = format_day(day)
         note = f"{name}: {text} lies far from all other dates but was read as a date ({format_rows(counts.count([day]))})."
         if command:
-            note = offer_value(
-                note, "means missing", command, name, text, "NA", text if is_doubt else None
+            reading = text if is_doubt else None
+            proof = (
+                f"{name}: {text} is a placeholder and counts as missing." if day in proven else ""
             )
+            note = offer_value(note, "means missing", command, name, text, "NA", reading, proof)
         notes.append(note)
     return notes
 

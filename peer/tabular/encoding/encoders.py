@@ -9,6 +9,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, Protocol
 
@@ -32,6 +33,7 @@ from ..dates.date_coverage import (
     format_rows,
     list_confirmed_days,
     list_missing_days,
+    mark_placeholders,
 )
 from ..dates.date_formats import (
     LAST_SHORT_YEAR,
@@ -312,6 +314,11 @@ class DateEncoder:
         self._zone = overrides.pop(ZONE_KEY_SUFFIX.removeprefix(":"), "")
         self._training_dates = overrides.pop(RANGE_KEY_SUFFIX.removeprefix(":"), "")
         overrides.pop(ORDER_KEY_SUFFIX.removeprefix(":"), "")
+        self._trained: DateRange | None = None
+        with suppress(ValueError):  # These are the training rows, or their dates are unknown.
+            self._trained = DateRange.parse(self._training_dates)
+        self.may_prove = False
+        """True if the other rows may settle that a day is a placeholder. Noise rules that out."""
         self._missing_days = list_missing_days(overrides)
         self._confirmed_days = list_confirmed_days(overrides)
         self.day_counts = DayCounts()
@@ -325,6 +332,8 @@ class DateEncoder:
         self._invalid = CellExamples()
         self.invalid_rows: list[int] = []
         """The positions of the cells that were no dates in the last call of `encode`."""
+        self.placeholder_rows: list[int] = []
+        """The positions of its dates, such as 9999-12-31, that stand for no day."""
         self._example: tuple[str, str, str] | None = None
         """An ambiguous date as (original text, chosen date, alternative date)."""
         self._serial: tuple[str, str] | None = None
@@ -374,6 +383,9 @@ class DateEncoder:
             days = timestamps.astype("datetime64[D]").astype(np.int64)
             timestamps[np.isin(days, self._missing_days)] = np.datetime64("NaT", "s")
             self.day_counts.add(days[~np.isnat(timestamps)])
+            is_suspect = ~np.isnat(timestamps) & ~np.isin(days, self._confirmed_days)
+            is_placeholder = is_suspect & mark_placeholders(days, self._trained)
+            self.placeholder_rows = np.flatnonzero(is_placeholder).tolist()
         if form.has_date and form.has_clock:
             timestamps = self._convert_to_zone(cells, timestamps)
         seconds, indices = np.unique(timestamps.view(np.int64), return_inverse=True)
@@ -435,12 +447,13 @@ class DateEncoder:
         source = self.columns[0].origin
         placeholders = self.day_counts.find_placeholders(self._confirmed_days)
         command = shlex.join(["chinwag", "data", "map", task]) if task else ""
+        suspects = (*placeholders.certain, *placeholders.doubtful)
+        proven = placeholders.certain if self.may_prove else ()
         messages = describe_placeholders(
-            source, self.day_counts, (*placeholders.certain, *placeholders.doubtful), command
+            source, self.day_counts, suspects, command, is_doubt=True, proven=proven
         )
-        try:
-            trained = DateRange.parse(self._training_dates)
-        except ValueError:  # These are the training rows, or their dates are unknown.
+        trained = self._trained
+        if trained is None:
             return messages
         days = self.day_counts.list_ordinary_days()
         distant = days[trained.is_far_from(days)]

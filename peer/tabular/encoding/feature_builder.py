@@ -100,6 +100,9 @@ class FeatureBuilder:
         self._encoders = build_encoders(
             task.columns, entries, date_formats, has_decimal_comma=self._table.has_decimal_comma
         )
+        for _, encoder in self._encoders:
+            if isinstance(encoder, DateEncoder):
+                encoder.may_prove = not mapped.is_noisy
 
         self._invalid: dict[tuple[str, str], CellExamples] = {}
         """Invalid cells that were tolerated as missing, by numeric column and fault."""
@@ -209,9 +212,8 @@ class FeatureBuilder:
                 self._check_missing(block, self._task.columns[k], values)
                 X[:, k] = values
             if isinstance(encoder, DateEncoder):
-                self._refuse_unreadable(
-                    block, encoder.columns[0].origin, encoder.invalid_rows, "date"
-                )
+                rows = [*encoder.invalid_rows, *encoder.placeholder_rows]
+                self._refuse_unreadable(block, encoder.columns[0].origin, rows, "date")
 
     def check_readable(self, block: Block, name: str, values: Floats) -> None:
         """Refuse the rows to predict whose cell in a numeric column is unreadable. In training,

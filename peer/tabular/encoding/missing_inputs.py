@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import Task
 
 from ...learning.encoded_dataset import MAX_VALUE
+from ...learning.missing_value_codes import CODES
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import unwrap_cell
 from ..io.cells.fast_numbers import factorize
@@ -24,7 +25,6 @@ from ..io.cells.number_formats import NUMERIC_MISSING, parse_formatted_number
 from ..io.delimited.tokenizer import Block
 from ..mapping.column_request import RequestedColumn
 from ..mapping.mapped_table import MappedTable, Recoder
-from ..profiling.missing_codes import CODES
 
 LIMIT_SIGNS: Final = ("<", ">", "≤", "≥")
 

@@ -9,8 +9,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
+import numpy as np
+
 from ...learning.encoded_dataset import MAX_VALUE, NumberConvention
 from ...learning.measurement_units import looks_like_unit, lookup_unit
+from ...learning.missing_value_codes import LOOSE_PROBE, NINES
+from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import MISSING, unwrap_cell
 from ...text.formatting import plural
 from ...text.user_messages import UserMessage
@@ -27,7 +31,7 @@ from ..io.cells.number_formats import (
     parse_formatted_number,
 )
 from .column_types import IDENTIFIER_NAME
-from .missing_codes import NINES, MissingCodeDetector
+from .missing_codes import MissingCodeDetector
 from .number_conventions import list_missing_codes, list_unusual_codes
 from .outliers import ExtremeValues
 from .override_notes import offer_value
@@ -559,9 +563,9 @@ class FormatDetector:
         for value in outliers:
             text = f"{value:.15g}"
             start = f"{self.name}: {text} stands apart from all other values"
-            notes.append(
-                self._offer(f"{start} but was read as a number.", "means missing", text, "NA")
-            )
+            statement = f"{start} but was read as a number."
+            reading = text if value == LOOSE_PROBE else None
+            notes.append(self._offer(statement, "means missing", text, "NA", reading))
         notes += [
             UserMessage(note, column=self.card_name or self.name) for note in self._describe_words()
         ]
@@ -645,9 +649,7 @@ class FormatDetector:
                 statement = f"{start} but was read as a number ({cells})."
                 if self.is_new:  # The user of a model file may have no task to map.
                     statement += " An empty cell would count as missing."
-                # On a scale of a few values, such as doses or visits, 0 is one more level.
-                is_level = code == 0.0 and len(self.distinct_numbers) < MIN_MEASUREMENTS
-                reading = None if is_level or code == USUAL_COUNT else text
+                reading = None if _is_ordinary(code, len(self.distinct_numbers)) else text
                 yield self._offer(statement, "means missing", text, "NA", reading)
 
     def _describe_words(self) -> Iterator[str]:
@@ -785,3 +787,18 @@ def _format_examples(texts: Sequence[str]) -> str:
     return ", ".join(repr(text[:40]) for text in texts[:MAX_EXAMPLES]) + (
         " …" if len(texts) > MAX_EXAMPLES else ""
     )
+
+
+def _is_ordinary(code: float, n_distinct: int) -> bool:
+    """Return True if a suspected code is so often a real value that it raises no doubt."""
+    # On a scale of a few values, such as doses or visits, 0 is one more level.
+    return code == USUAL_COUNT or (code == 0.0 and n_distinct < MIN_MEASUREMENTS)
+
+
+def find_column_codes(values: Floats) -> list[float]:
+    """Return the numbers that a file's reader would take for missing values, or ask about."""
+    values = values[np.isfinite(values)]
+    detector = MissingCodeDetector()
+    detector.add_array(values)
+    missing, doubtful = detector.classify()
+    return missing + [code for code in doubtful if not _is_ordinary(code, len(np.unique(values)))]

@@ -9,6 +9,7 @@ from datetime import date, timedelta
 from typing import Final
 
 from ...learning.encoded_dataset import MAX_VALUE
+from ...learning.missing_value_codes import CODES
 from ...text.cell_text import parse_float
 from ..dates.date_coverage import describe_placeholders
 from ..dates.date_doubts import describe_day_order
@@ -16,7 +17,7 @@ from ..dates.date_formats import DateFormat
 from ..io.cells.date_parsing import DAY_S, SERIALS, UNIX_TIME, parse_date_cells
 from .column_profile import MAP_COMMAND, MAX_LISTED, ColumnProfiler
 from .column_types import CATEGORICAL_TYPES, DATE, DURATION, IDENTIFIER_NAME, NUMBER
-from .missing_codes import CODES, MIN_SPIKE
+from .missing_codes import MIN_SPIKE
 from .outliers import MIN_DISTINCT, find_scale_outliers
 from .override_notes import offer_kind, offer_value
 from .preview_histogram import BARS
@@ -67,7 +68,11 @@ def _describe_placeholder_dates(column: ColumnProfiler) -> list[str]:
     mapped = parse_date_cells(list(column.form.overrides))[column.dates.date_form.order] // DAY_S
     placeholders = counts.find_placeholders(mapped.tolist())
     return describe_placeholders(
-        column.name, counts, (*placeholders.certain, *placeholders.doubtful), MAP_COMMAND
+        column.name,
+        counts,
+        (*placeholders.certain, *placeholders.doubtful),
+        MAP_COMMAND,
+        is_doubt=True,
     )
 
 

@@ -16,43 +16,8 @@ from typing import Final
 
 import numpy as np
 
+from ...learning.missing_value_codes import CODES, NINES, SENTINELS
 from ...learning.stats.sufficient_statistics import Floats
-
-NINES: Final = frozenset({-999.0, -999.9, -999.99, -9999.0, -9999.9, -99999.0, -999999.0})
-SENTINELS: Final = NINES | {-99.0, -99.9, -99.99, -200.0, -32768.0}
-"""Sentinel values that instruments write for a missing measurement."""
-
-_DIGITS: Final = (
-    *(digit * length for digit in "6789" for length in range(2, 10)),
-    *(
-        "9" * length + end
-        for end in ("5", "6", "7", "8", ".9", ".99", ".999")
-        for length in range(1, 9)
-    ),
-    *("9" + digit * length for digit in "78" for length in range(2, 9)),
-    *("9" * nines + "0" * zeros for nines in (2, 3, 4) for zeros in (1, 2)),
-    *("8", "9", "6999", "7999", "32767", "65535", "2147483647", "2147483648"),
-    *(
-        "3276.7",
-        "3276.8",
-        "6553.5",
-        "327.67",
-        "327.68",
-        "655.35",
-        "16777215",
-        "4294967295",
-        "429496729.5",
-        "4294967.295",
-    ),
-)
-CODES: Final = (
-    SENTINELS
-    | {sign * float(digits) for digits in _DIGITS for sign in (1, -1)}
-    | set(map(float, range(-7, 1)))
-)
-"""All numbers that have the form of a code, including those that surveys use for each reason of a
-missing answer.
-"""
 
 _CODE_ARRAY: Final = np.array(sorted(CODES))
 

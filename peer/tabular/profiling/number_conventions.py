@@ -18,26 +18,19 @@ from protocol.cards.tasks import Column
 from ...learning.encoded_dataset import InputConventions, NumberConvention
 from ...learning.fitted_models import Model
 from ...learning.learned_ranges import estimate_pooled_ranges
+from ...learning.missing_value_codes import CODES, LARGE_CODES, USUAL_DEVIATIONS
 from ...learning.stats.sufficient_statistics import Floats
 from ..io.cells.fast_numbers import NumberCells
 from ..mapping.column_names import UNIT_KEY_SUFFIX
-from .missing_codes import CODES, FAR_DISTANCE, SENTINELS
+from .missing_codes import FAR_DISTANCE
 
 FORMAT_KEY_SUFFIX: Final = ": training format"
 """Suffix of the mapping key that holds a column's `NumberConvention` as JSON."""
-
-LARGE_CODES: Final = SENTINELS | {code for code in CODES if abs(code) > 100.0}
-"""The codes that need no other evidence than their distance from the training values. Smaller ones,
-such as -1 or 88, are also ordinary values of a column that has drifted.
-"""
 
 FAR_DEVIATIONS: Final = 12.0
 """The distance from the mean, in standard deviations, beyond which a code is missing. It leaves
 room for a site with 1 % of the rows whose values are ten times those of the others.
 """
-
-USUAL_DEVIATIONS: Final = 6.0
-"""The distance from the pooled mean beyond which a code that is read as a number draws a note."""
 
 TAIL_FACTOR: Final = 1.5
 """The multiple of the most extreme value's distance from the mean that a long tail may reach."""

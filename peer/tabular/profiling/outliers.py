@@ -10,6 +10,7 @@ from typing import Final
 
 import numpy as np
 
+from ...learning.missing_value_codes import LOOSE_PROBE
 from ...learning.stats.sufficient_statistics import Floats
 
 MAX_OUTLIERS: Final = 3
@@ -79,6 +80,8 @@ class ExtremeValues:
             return []
         n_high = _count_high_outliers(values)
         n_low = _count_high_outliers([-value for value in reversed(values)])
+        if values[0] == LOOSE_PROBE and values[1] - values[0] > values[-1] - values[1]:
+            n_low = max(n_low, 1)
         return values[:n_low] + values[len(values) - n_high :]
 
 

@@ -17,12 +17,13 @@ def offer_value(
     cell: str,
     meaning: str,
     reading: str | None = None,
+    proof: str = "",
 ) -> UserMessage:
     """Return a note that offers to map a cell to `meaning`.
 
     `alternative` completes the sentence "It …", as in "means missing". `command` takes a mapping as
     its next argument. If the cell's present `reading` is given, the note carries a doubt, which the
-    owner must answer before rows are shared.
+    owner must answer before rows are shared, unless there is a `proof` of `meaning`.
     """
     entry = f"{column}:{cell}={meaning}"
     hint = f"If it {alternative}: {command} {quote(entry)}"
@@ -33,7 +34,8 @@ def offer_value(
         return note
     key = f"{column}:{cell}"
     question = "Does it mean missing?" if meaning == ABSENT else f"Is it {meaning}?"
-    return attach_doubts(note, [ReadingDoubt(statement, question, {key: meaning}, {key: reading})])
+    doubt = ReadingDoubt(statement, question, {key: meaning}, {key: reading}, proof)
+    return attach_doubts(note, [doubt])
 
 
 def offer_kind(

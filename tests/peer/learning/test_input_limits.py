@@ -23,10 +23,10 @@ LOOSE_PROBE = -127.0
 FAULT = 400.0
 
 
-def train_jointly(model, sites):
+def train_jointly(model, sites, column=None):
     classes = () if model in ("ridge", "boosted-regressor") else ("failing", "ok")
     task = draft_task(
-        (Column("air", True),),
+        (column or Column("air", True),),
         Target("state", classes),
         model,
         settings=Settings(size=2) if model.startswith("boosted") else None,
@@ -82,9 +82,9 @@ def test_error_code_is_withheld_after_many_readings(model):
 def test_regressor_allows_what_another_device_may_hold_unless_it_is_alone():
     X = [draw_freezer(seed, 0).X for seed in range(3)]
     sites = [Rows(each, each[:, 0]) for each in X]
-    assert list_withheld(train_jointly("ridge", sites), sites[0], [LOOSE_PROBE, -999.0]) == [-999.0]
+    assert list_withheld(train_jointly("ridge", sites), sites[0], [-120.0, -999.0]) == [-999.0]
     alone = train_jointly("ridge", sites[:1])
-    assert list_withheld(alone, sites[0], [LOOSE_PROBE, -30.0]) == [LOOSE_PROBE]
+    assert list_withheld(alone, sites[0], [-120.0, -30.0]) == [-120.0]
 
 
 def test_spikes_of_another_device_are_predicted_although_they_have_no_class():
@@ -134,3 +134,32 @@ def test_named_or_confirmed_column_has_no_limits():
     assert lift_limits(fitted.task, find_input_limits(fitted), ["air"]) == {}
     with pytest.raises(DataError, match="no numeric input 'state'"):
         lift_limits(fitted.task, {}, ["state"])
+
+
+def draw_readings(seed, values=None):
+    rng = np.random.default_rng(seed)
+    air = rng.normal(12.0, 8.0, N_ROWS).round(1) if values is None else values(rng)
+    return Rows(air[:, None], 2.0 * air + rng.normal(size=N_ROWS))
+
+
+@pytest.mark.parametrize("model", ["ridge", "boosted-regressor"])
+def test_regression_withholds_error_codes_but_not_their_neighbours(model):
+    sites = [draw_readings(seed) for seed in range(3)]
+    fitted = train_jointly(model, sites)
+    values = [LOOSE_PROBE, -126.0, 999.0, 990.5, 0.0, 55.0]
+    assert list_withheld(fitted, sites[0], values) == [LOOSE_PROBE, 999.0]
+
+
+def test_code_within_a_long_tail_is_predicted():
+    sites = [draw_readings(seed, lambda rng: rng.lognormal(3, 1, N_ROWS)) for seed in range(3)]
+    fitted = train_jointly("ridge", sites)
+    for own_rows in (sites[0], None):
+        assert list_withheld(fitted, own_rows, [999.0]) == []
+
+
+def test_value_that_a_declared_range_would_clip_is_withheld_unless_own_rows_were_clipped():
+    sites = [draw_readings(seed, lambda rng: rng.uniform(0, 9, N_ROWS)) for seed in range(3)]
+    sites[1].X[0] = 10.0
+    fitted = train_jointly("ridge", sites, Column("air", True, low=-1.0, high=10.0))
+    assert list_withheld(fitted, sites[0], [10.5, 30.0, -20.0]) == [30.0, -20.0]
+    assert list_withheld(fitted, sites[1], [10.5, 30.0, -20.0]) == [-20.0]

@@ -14,6 +14,8 @@ from peer.tabular.encoding.encoders import add_conventions
 from peer.tabular.loader import PredictionInput, open_to_predict, read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
+from peer.tabular.refused_rows import RefusedRows
+from peer.text.reading_doubt import list_doubts
 
 
 def list_dates(start, periods, freq="D"):
@@ -220,3 +222,29 @@ def test_estimator_does_not_extrapolate_two_weeks_of_weather_as_a_season():
     with pytest.warns(UserWarning, match="far outside"):
         predicted = model.predict(table[336:])
     assert np.abs(predicted - power[336:]).mean() < 2.5
+
+
+@pytest.mark.parametrize(("day", "is_proven"), [("2999-12-31", True), ("2041-05-17", False)])
+def test_placeholder_in_training_rows_is_a_doubt(make_task, make_file, day, is_proven):
+    task = make_task(columns=make_date_columns("time", ["years"], (), is_gappy=True))
+    source = make_file(format_table([*STAYS, day]))
+    [doubt] = list_doubts(read_rows(task, source, {}).notes)
+    assert bool(doubt.proof) == is_proven
+    for answer in (doubt.if_yes, doubt.if_no):
+        assert not list_doubts(read_rows(task, source, answer).notes)
+
+
+def test_placeholder_in_a_new_row_gets_no_prediction_unless_it_is_mapped(make_task, make_file):
+    task = make_task(columns=make_date_columns("time", ["years"], (), is_gappy=True))
+    conventions = read_rows(task, make_file(format_table(STAYS)), {}).conventions
+    source = make_file(format_table(["2031-05-06", "1900-01-01", "9999-12-31"]))
+
+    def list_refused(entries):
+        mapping = add_conventions(entries, conventions)
+        refused = RefusedRows()
+        table = open_to_predict(task, source, mapping)
+        list(PredictionInput(task, table, mapping, refused=refused).encode_blocks())
+        return sorted(refused.lines)
+
+    assert list_refused({}) == [3, 4]
+    assert list_refused({"time:1900-01-01": "1900-01-01"}) == [4]

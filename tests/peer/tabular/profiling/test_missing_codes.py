@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import warnings
+
 import numpy as np
 import pytest
 
+from chinwag import GossipRegressor
 from peer.learning.errors import DataError
 from peer.tabular.io.delimited import tokenizer
 from peer.tabular.loader import read_rows
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
 from peer.tabular.profiling.missing_codes import MissingCodeDetector
+from peer.text.reading_doubt import list_doubts
 from protocol.cards.tasks import Column
 from tests.feature_arrays import read_features
 
@@ -91,3 +95,22 @@ def test_unconventional_code_is_questioned(make_file):
     )
     assert profile_source(source).notes[0].endswith("--map a:-1234=NA")
     assert profile_source(source, overrides={"a:-1234": "NA"}).columns[0].low == 20
+
+
+@pytest.mark.parametrize(("deviation", "is_doubt"), [(1.5, True), (8.0, True), (40.0, False)])
+def test_loose_probe_is_a_doubt_unless_the_readings_come_near_it(make_file, deviation, is_doubt):
+    readings = [*np.random.default_rng(0).normal(5.0, deviation, 200).round(1), -127]
+    source = make_file("air,state\n" + "".join(f"{value},ok\n" for value in readings))
+    answers = [doubt.if_yes for doubt in list_doubts(profile_source(source).notes)]
+    assert answers == [{"air:-127": "NA"}] * is_doubt
+
+
+@pytest.mark.parametrize("code", [0.0, 999.0, -999.0])
+def test_local_fit_on_an_array_uses_a_code_as_it_is_and_warns(code):
+    X = np.random.default_rng(0).normal(230.0, 25.0, (200, 2)).round()
+    y = X.sum(axis=1)
+    with warnings.catch_warnings(action="error"):
+        GossipRegressor().fit(X, y)
+    X[::5, 1] = code
+    with pytest.warns(UserWarning, match=rf"\(column 1: {code:g}\)"):
+        GossipRegressor().fit(X, y)
