@@ -1,4 +1,4 @@
-"""Detection of exports whose periods overlap, so that one file begins with rows of another.
+"""Detection of exports whose periods overlap, so that one file has rows of another.
 
 Files are compared by their text and never by name, as in `repeated_files.py`.
 """
@@ -9,13 +9,17 @@ import io
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice, takewhile
 from typing import Final
 
+import numpy as np
+
+from ...profiling.column_types import IDENTIFIER_NAME
 from ..cells.cell_type_detection import CellKind
 from ..growing_file_reader import open_prefix
 from ..text_table import Table
-from .repeated_files import MIN_ROWS, Repetition
+from .repeated_files import MAX_COMPARED, MIN_ROWS, Repetition
 
 MIN_EQUAL_SHARE: Final = 0.9
 """Share of the overlapping rows that must be equal. The later export may have corrected a few."""
@@ -31,7 +35,7 @@ class Overlap:
 
 
 def find_overlaps(tables: Sequence[Table], repetitions: Sequence[Repetition]) -> list[Overlap]:
-    """Return the files among `tables` whose first rows are in another. Raises OSError."""
+    """Return the files among `tables` that repeat rows of another. Raises OSError."""
     overlaps = [
         _compare_beginnings(repetition.copy, repetition.original)
         for repetition in repetitions
@@ -52,11 +56,75 @@ def find_overlaps(tables: Sequence[Table], repetitions: Sequence[Repetition]) ->
         if first_row in continuations:
             n_rows, original = continuations[first_row]
             overlaps.append(_compare_with_end(table, original, n_rows))
+    overlaps += _find_reordered(tables, overlaps)
     return [overlap for overlap in overlaps if overlap.lines]
 
 
+def _find_reordered(tables: Sequence[Table], known: Sequence[Overlap]) -> list[Overlap]:
+    """Return the overlaps that remain besides the `known` ones, in any order of the rows."""
+
+    def number_rows(table: Table) -> Iterator[tuple[int, str]]:
+        repeated = {line for each in known if each.copy is table for line in each.lines}
+        rows = enumerate(_iter_rows(table), _get_first_line(table))
+        return ((line, row) for line, row in rows if line not in repeated)
+
+    keyed = [table for table in tables if _list_key_places(table)]
+    if len(keyed) < 2:
+        return []
+    # Hashes find the few pairs of files that are worth comparing, without holding their text.
+    hashes = [np.fromiter((hash(row) for _, row in number_rows(t)), np.int64) for t in keyed]
+    sizes = list(map(len, hashes))
+    _, first_rows, inverse = np.unique(
+        np.concatenate(hashes), return_index=True, return_inverse=True
+    )
+    first_files = np.repeat(np.arange(len(keyed)), sizes)[first_rows[inverse]]
+    overlaps = []
+    for index, files in enumerate(np.split(first_files, np.cumsum(sizes)[:-1])):
+        copy = keyed[index]
+        for other, n_shared in Counter(files[files != index].tolist()).most_common(MAX_COMPARED):
+            if n_shared >= MIN_ROWS:
+                others = [row for _, row in number_rows(keyed[other])]
+                lines = _match_records(copy, dict(number_rows(copy)), others)
+                overlaps.append(Overlap(copy, keyed[other], lines))
+    return overlaps
+
+
+def _match_records(copy: Table, rows: dict[int, str], others: Sequence[str]) -> frozenset[int]:
+    """Return the lines of the `rows` that are among `others`, provided that both files have nearly
+    the same distinct rows for the times or identifiers that they share.
+    """
+    assert copy.dialect is not None
+    separator = copy.dialect.separator
+    places = _list_key_places(copy)
+
+    def get_key(row: str) -> tuple[str, ...]:
+        return tuple(cell for place, cell in enumerate(row.split(separator)) if place in places)
+
+    keys = set(map(get_key, rows.values())).intersection(map(get_key, others))
+    ours = [row for row in rows.values() if get_key(row) in keys]
+    theirs = [row for row in others if get_key(row) in keys]
+    shared = set(ours).intersection(theirs)
+    if len(shared) < MIN_EQUAL_SHARE * max(len(ours), len(theirs)):
+        return frozenset()
+    # Idle sensors agree without being copies.
+    n_readings = len({_omit_times(copy, row) for row in shared})
+    if n_readings < MIN_ROWS or _has_other_events(copy, sorted(ours), sorted(theirs)):
+        return frozenset()
+    return frozenset(line for line, row in rows.items() if row in shared)
+
+
+def _list_key_places(table: Table) -> list[int]:
+    """Return the positions of the columns that identify a record: times and identifiers."""
+    kinds = table.dialect.pattern.kinds if table.dialect and table.dialect.pattern else ()
+    return [
+        place
+        for place, (name, kind) in enumerate(zip(table.names, kinds, strict=False))
+        if kind == CellKind.TIME or IDENTIFIER_NAME.search(name)
+    ]
+
+
 def _compare_beginnings(copy: Table, original: Table) -> Overlap:
-    if _has_other_events(copy, _iter_rows(original)):
+    if _has_other_events(copy, _iter_rows(copy), _iter_rows(original)):
         return Overlap(copy, original, frozenset())
     pairs = zip(_iter_rows(copy), _iter_rows(original), strict=False)
     n_shared = sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
@@ -83,26 +151,19 @@ def _compare_with_end(copy: Table, original: Table, n_rows: int) -> Overlap:
     is_distinctive = len(set(shared.values())) >= (
         min(len(ending), MIN_ROWS) if has_times else MIN_ROWS
     )
-    if not (is_close and is_distinctive) or _has_other_events(copy, ending):
+    if not (is_close and is_distinctive) or _has_other_events(copy, rows, ending):
         return Overlap(copy, original, frozenset())
     first_line = _get_first_line(copy)
     return Overlap(copy, original, frozenset(first_line + index for index in shared))
 
 
-def _has_other_events(copy: Table, others: Iterable[str]) -> bool:
-    """Return True if a file's first rows are mostly idle, and differ from `others` in the rest.
+def _has_other_events(copy: Table, rows: Iterable[str], others: Iterable[str]) -> bool:
+    """Return True if a file's first `rows` are mostly idle, and otherwise differ from `others`.
 
     The files of two rain gauges agree in nearly every row, but not in the hours with rain.
     """
-    assert copy.dialect is not None
-    separator = copy.dialect.separator
-    kinds = copy.dialect.pattern.kinds if copy.dialect.pattern else ()
-
-    def omit_times(row: str) -> tuple[str, ...]:
-        cells = zip(row.split(separator), kinds, strict=False)
-        return tuple(cell for cell, kind in cells if kind != CellKind.TIME)
-
-    pairs = list(zip(_iter_rows(copy), others, strict=False))
+    omit_times = partial(_omit_times, copy)
+    pairs = list(zip(rows, others, strict=False))
     [(idle, n_idle)] = Counter(omit_times(row) for row, _ in pairs).most_common(1)
     if 2 * n_idle <= len(pairs):
         return False
@@ -110,6 +171,13 @@ def _has_other_events(copy: Table, others: Iterable[str]) -> bool:
     other_events = {row for _, row in pairs if omit_times(row) != idle}
     n_events = max(len(events), len(other_events))
     return len(events & other_events) < MIN_EQUAL_SHARE * n_events - 1
+
+
+def _omit_times(table: Table, row: str) -> tuple[str, ...]:
+    assert table.dialect is not None
+    kinds = table.dialect.pattern.kinds if table.dialect.pattern else ()
+    cells = zip(row.split(table.dialect.separator), kinds, strict=False)
+    return tuple(cell for cell, kind in cells if kind != CellKind.TIME)
 
 
 def _has_times(table: Table) -> bool:

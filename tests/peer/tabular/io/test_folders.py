@@ -151,6 +151,34 @@ def test_idle_rows_overlap_only_if_the_events_agree(tmp_path, seed, start, first
     assert read(tmp_path)[0] == n_read
 
 
+def write_shuffled(folder, header, exports):
+    for number, rows in enumerate(exports):
+        shuffled = Random(number).sample(rows, len(rows))
+        (folder / f"export{number}.csv").write_text(header + "".join(shuffled))
+
+
+@pytest.mark.parametrize("key", ["day", "visit_id"])
+def test_overlap_is_read_once_in_any_order_of_the_rows(tmp_path, key):
+    days = [datetime(2026, 1, 1) + timedelta(days=k // 3) for k in range(300)]
+    cells = [day.date() for day in days] if key == "day" else range(300)
+    rows = [f"{cell},{100 + k * 37 % 301}\n" for k, cell in enumerate(cells)]
+    write_shuffled(tmp_path, f"{key},cost\n", [rows[:151], rows[100:250], rows[120:]])
+    assert read(tmp_path)[0] == 300
+    with pytest.raises(DataError, match="repeats rows"):
+        check_private_table(read_table(tmp_path), {}, "")
+
+
+@pytest.mark.parametrize("per_day", [1, 3, 40])
+def test_wards_with_the_same_days_and_few_values_are_all_read(tmp_path, per_day):
+    random = Random(0)
+    days = [f"2026-01-{day:02}" for day in range(1, 29)] * per_day
+    wards = [[f"{day},{random.randint(1, 4)}\n" for day in sorted(days)] for _ in range(2)]
+    for number, rows in enumerate(wards):
+        rows[0] = f"2026-01-01,{5 + number}\n"
+        (tmp_path / f"ward{number}.csv").write_text("day,stage\n" + "".join(rows))
+    assert read(tmp_path)[0] == 2 * len(days)
+
+
 def test_overlap_is_refused_under_differential_privacy(tmp_path):
     write_exports(tmp_path, TIMED, [(0, 16), (8, 24)])
     with pytest.raises(DataError, match=r"export1\.csv repeats rows"):
