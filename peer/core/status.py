@@ -13,6 +13,7 @@ from protocol.cards.task_drafts import replace_task
 from protocol.cards.task_revisions import list_categories
 from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId, format_short_id
+from protocol.tensors import Arrays
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 from protocol.wire import WireError
 
@@ -396,9 +397,22 @@ def _compare_with_total(
     remark = ""
     if is_secure and task.hides_device_totals:
         remark = " (these rows are already aggregated, so a correction may need an approval that exposes their statistics)"
-    return describe_unit_mismatch(
-        task, part.own, part.result.arrays, ignores_spread=ignores_spread, remark=remark
-    )
+    own = _add_class_counts(task, part.own)
+    pooled = _add_class_counts(task, part.result.arrays)
+    return describe_unit_mismatch(task, own, pooled, ignores_spread=ignores_spread, remark=remark)
+
+
+def _add_class_counts(task: Task, statistics: Arrays) -> Arrays:
+    """Give the statistics of a secure task with several models the class counts of the first."""
+    if not (task.has_submodels and task.has_private_sums and task.is_classification):
+        return statistics
+    from ..learning.multi_model_tasks.submodel_selection import unpack_submodels
+
+    parts = unpack_submodels(task, statistics)[0].parts
+    if parts is None:
+        return statistics
+    names = parts["statistics"].keys() & {"counts", "starter"}
+    return {**statistics, **{name: parts["statistics"][name] for name in names}}
 
 
 def describe_stored_coverage(

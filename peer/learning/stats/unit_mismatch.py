@@ -56,6 +56,9 @@ MAX_CLASS_SHIFT: Final = 0.25
 and kilograms differ by 0.55.
 """
 
+MIN_SHARE_RATIO: Final = 3.0
+"""Ratio of a class's shares on two devices from which their classes count as different."""
+
 MIN_RELATIVE_DEVIATION: Final = 1e-7
 """A deviation below this fraction of the pooled one is the residue that subtraction leaves of a
 constant column.
@@ -81,10 +84,14 @@ def describe_unit_mismatch(
         others = _subtract_moments(pooled_moments[:, index], own_moments[:, index])
         if others is not None:
             columns[name] = [Scale(*own_moments[1:, index].tolist()), others]
-    rule = _choose_rule(columns)
+    own_classes = _sum_by_class(task, own)
+    other_classes = _sum_by_class(task, pooled) - own_classes
+    rules = _choose_rules(task, columns, [own_classes, other_classes])
     clauses = {}
     for name, (scale, others) in columns.items():
-        if rule(scale, others) and not (ignores_spread and _differ_in_spread_only(columns[name])):
+        if ignores_spread and _differ_in_spread_only(columns[name]):
+            continue
+        if rules[name](scale, others):
             clauses[name] = f"{format_scale(scale)} here and {format_scale(others)} elsewhere"
     return _word_warning(task, clauses, columns, remark)
 
@@ -107,47 +114,67 @@ def describe_distant_devices(
     columns = {}
     for index, name in _list_columns_with_units(task).items():
         columns[name] = [Scale(*moments[1:, index].tolist()) for moments in all_moments]
-    rule = _choose_rule(columns)
-    explained = _list_class_effects(task, [statistics for _, statistics in devices])
+    classes = [_sum_by_class(task, statistics) for _, statistics in devices]
+    rules = _choose_rules(task, columns, classes)
     clauses = {}
     for name, scales in columns.items():
-        if name in explained or (ignores_spread and _differ_in_spread_only(scales)):
+        if ignores_spread and _differ_in_spread_only(scales):
             continue
-        means = describe_distant_sites(device_names, scales, rule)
+        means = describe_distant_sites(device_names, scales, rules[name])
         if means is not None:
             clauses[name] = means
     return _word_warning(task, clauses, columns, "")
 
 
-def _list_class_effects(task: Task, devices: Sequence[Arrays]) -> set[str]:
-    """Return the columns whose difference between the devices their different classes explain,
-    because no class that they have in common shows it. This needs a model with sums by class.
+def _sum_by_class(task: Task, statistics: Arrays) -> Floats:
+    """Return the total count and sum of each column's and the target's values by class, with shape
+    (2, k, d + 1). The sums are NaN if the model has none by class. Without classes, k is 0.
     """
-    if not task.is_classification or any(np.ndim(each.get("sums", 0)) != 2 for each in devices):
-        return set()
-    has_class = np.array([each["counts"] > 0.0 for each in devices])
-    if (has_class == has_class[0]).all():
-        return set()
-    means = np.ma.stack([_read_class_means(task, each) for each in devices])
-    largest = np.ma.abs(means).max(axis=0)
-    spread = means.max(axis=0) - means.min(axis=0)
-    differs = (spread > MAX_CLASS_SHIFT * largest).filled(False).any(axis=0)
-    return {column.origin for column, each in zip(task.columns, differs, strict=True) if not each}
-
-
-def _read_class_means(task: Task, statistics: Arrays) -> Floats:
-    """Return each column's mean by class, with shape (k, d). It is masked without any value."""
     n_columns = len(task.columns)
-    counts = np.repeat(statistics["counts"][:, None], n_columns, axis=1)
-    counts[:, nullable_columns(task)] = statistics["sums"][:, n_columns:]
-    offsets, factors = units(task, statistics)
-    means: Floats = offsets + factors * np.ma.divide(statistics["sums"][:, :n_columns], counts)
-    return means
+    # A plug-in may have no counts, or count something else under this name.
+    if np.shape(statistics.get("counts", 0)) != (len(task.target.classes),):
+        return np.empty((2, 0, n_columns + 1))
+    counts = np.repeat(statistics["counts"][:, None], n_columns + 1, axis=1)
+    sums = np.full(counts.shape, np.nan)
+    if read_squares(task, statistics) is not None and statistics["sums"].ndim == 2:
+        counts[:, nullable_columns(task)] = statistics["sums"][:, n_columns:]
+        offsets, factors = units(task, statistics)
+        sums[:, :-1] = offsets * counts[:, :-1] + factors * statistics["sums"][:, :n_columns]
+    return round(estimate_peer_count(statistics) or 1.0) * np.array([counts, sums])
 
 
-def _choose_rule(columns: Mapping[str, Sequence[Scale]]) -> ScaleRule:
-    """Return the comparison of two scales, which is stricter if some column's mean differs between
-    the devices clearly, but not as a unit would make it.
+def _is_class_effect(first: Scale, second: Scale, classes: Floats) -> bool:
+    """Return True if two devices' different classes can explain the difference of their scales.
+
+    `classes` holds each device's counts and sums of the column by class, with shape (2, 2, k).
+    """
+    counts = classes[:, 0].clip(0.0)
+    if not counts.sum(axis=1).all():
+        return False
+    shares = counts / counts.sum(axis=1, keepdims=True)
+    if not (shares.max(axis=0) > MIN_SHARE_RATIO * shares.min(axis=0)).any():
+        return False
+    if np.isnan(classes).any():
+        # Two distributions with these moments have at least this total variation distance. If each
+        # class is alike on both devices, that distance is at most the one between the shares.
+        shift = (first.mean - second.mean) ** 2
+        min_distance = shift / (shift + (first.deviation + second.deviation) ** 2)
+        return bool(1.0 - shares.min(axis=0).sum() >= min_distance)
+    is_common = counts.min(axis=0) >= MIN_OTHER_ROWS
+    means = classes[:, 1, is_common] / counts[:, is_common]
+    # The deviation keeps chance from deciding about a class whose mean is near 0.
+    tolerance = MAX_CLASS_SHIFT * np.abs(means).max(axis=0)
+    tolerance = tolerance.clip(min(first.deviation, second.deviation))
+    return bool((np.ptp(means, axis=0) <= tolerance).all())
+
+
+def _choose_rules(
+    task: Task, columns: Mapping[str, Sequence[Scale]], classes: Sequence[Floats]
+) -> dict[str, ScaleRule]:
+    """Return each column's comparison of two scales, given each device's `_sum_by_class`.
+
+    It is stricter if some column's mean differs between the devices clearly, but not as a unit
+    would make it.
     """
     has_other_ranges = False
     for scales in columns.values():
@@ -156,7 +183,15 @@ def _choose_rule(columns: Mapping[str, Sequence[Scale]]) -> ScaleRule:
             low = varying[0]
             high = varying[-1]
             has_other_ranges |= high.mean - low.mean > MIN_SHIFT * (low.deviation + high.deviation)
-    return partial(suggest_other_unit, has_other_ranges=has_other_ranges)
+
+    def compare(index: int, scales: Sequence[Scale], first: Scale, second: Scale) -> bool:
+        if not suggest_other_unit(first, second, has_other_ranges=has_other_ranges):
+            return False
+        pair = [classes[scales.index(scale)][..., index] for scale in (first, second)]
+        return not _is_class_effect(first, second, np.array(pair))
+
+    names = _list_columns_with_units(task)
+    return {name: partial(compare, index, columns.get(name, ())) for index, name in names.items()}
 
 
 def _differ_in_spread_only(scales: Sequence[Scale]) -> bool:

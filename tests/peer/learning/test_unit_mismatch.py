@@ -91,20 +91,84 @@ def test_small_factor_is_a_range_if_another_column_differs_too(height, is_warned
     assert (describe_distant_devices(task, devices) is not None) == is_warned
 
 
-@pytest.mark.parametrize("model", ["lda", "qda", "gaussian-nb"])
-@pytest.mark.parametrize("factor", [1.0, 0.001])
-def test_different_classes_are_not_taken_for_different_units(model, factor):
-    weights_g = np.array([5.0, 8.0, 1500.0, 3000.0])
-    target = Target("fruit", ("grape", "cherry", "melon", "pumpkin"))
-    task = draft_task((Column("weight", True),), target, model, KINDS[model].alpha)
-    rng = np.random.default_rng(0)
+FRUITS = Target("fruit", ("grape", "cherry", "melon", "pumpkin"))
+SECURE = {"privacy": "sums", "updates": "batched", "thresholds": Thresholds(1, 3)}
+WEIGHTS_G = np.array([5.0, 8.0, 1500.0, 3000.0])
+CLASSIFIERS = ["lda", "qda", "gaussian-nb", "ridge-classifier", "logistic", "svm", "mlp-classifier"]
 
-    def summarize(classes, scale):
-        y = rng.choice(classes, 120)
-        X = scale * weights_g[y, None] * rng.normal(1, 0.1, (120, 1))
-        return compute_statistics(task, Rows(X, y))
 
-    devices = [("north", summarize([0, 1], factor)), ("south", summarize([1, 2, 3], 1.0))]
-    assert (describe_distant_devices(task, devices) is None) == (factor == 1.0)
+def list_warnings(model, sites):
+    """Return the warning of a device that stores all statistics, and those of the two devices if
+    they hold only the average.
+    """
+    task = draft_task((Column("weight", True),), FRUITS, model, KINDS[model].alpha)
+    parts = [compute_statistics(task, Rows(values[:, None], y)) for values, y in sites]
+    average = {name: (parts[0][name] + parts[1][name]) / 2 for name in parts[0]}
+    average["starter"] = np.array(1 / 2)
+    devices = list(zip(("north", "south"), parts, strict=True))
     assert describe_distant_devices(task, devices[:1]) is None
     assert describe_distant_devices(task, []) is None
+    own = [describe_unit_mismatch(task, part, average) for part in parts]
+    return [describe_distant_devices(task, devices), *own]
+
+
+@pytest.mark.parametrize("model", CLASSIFIERS)
+@pytest.mark.parametrize(
+    ("north", "south", "factor"),
+    [
+        ([60, 60, 0, 0], [0, 0, 60, 60], 1.0),
+        ([60, 60, 0, 0], [0, 40, 40, 40], 1.0),
+        ([60, 60, 0, 0], [58, 58, 0, 4], 1.0),
+        ([0, 999, 1, 0], [0, 100, 900, 0], 1.0),
+        ([60, 60, 0, 0], [0, 80, 0, 0], 0.001),
+        ([0, 0, 60, 60], [4, 0, 60, 60], 0.001),
+        ([30, 30, 30, 30], [28, 33, 27, 32], 0.001),
+    ],
+)
+def test_different_classes_are_not_taken_for_different_units(model, north, south, factor):
+    rng = np.random.default_rng(0)
+    sites = []
+    for counts, scale in ((north, factor), (south, 1.0)):
+        y = np.repeat(range(4), counts)
+        sites.append((scale * WEIGHTS_G[y] * rng.normal(1, 0.1, len(y)), y))
+    assert [each is None for each in list_warnings(model, sites)] == [factor == 1.0] * 3
+
+
+@pytest.mark.parametrize("model", ["lda", "qda", "gaussian-nb"])
+def test_common_class_shows_a_unit_among_very_different_classes(model):
+    rng = np.random.default_rng(0)
+    sites = []
+    for classes, scale in (([0, 1], 0.001), ([1, 2, 3], 1.0)):
+        y = rng.choice(classes, 120)
+        sites.append((scale * WEIGHTS_G[y] * rng.normal(1, 0.1, 120), y))
+    assert None not in list_warnings(model, sites)
+
+
+@pytest.mark.parametrize("model", CLASSIFIERS)
+def test_common_class_around_zero_is_no_sign_of_a_unit(model):
+    rng = np.random.default_rng(0)
+    labels = [np.repeat([0, 1], counts) for counts in ([120, 0], [60, 60])]
+    sites = [(100.0 * y + rng.normal(size=120), y) for y in labels]
+    assert list_warnings(model, sites) == [None] * 3
+
+
+@pytest.mark.parametrize(
+    ("model", "options"),
+    [("lda", {}), ("rff-ridge-classifier", {}), ("lda", {"optional_columns": True})],
+)
+@pytest.mark.parametrize(("classes", "factor"), [([2, 3], 1.0), ([0, 1], 1000.0)])
+def test_status_of_a_secure_task_tells_classes_from_units(model, options, classes, factor):
+    columns = (Column("weight", bool(options)), Column("size", bool(options)))
+    task = draft_task(columns, FRUITS, model, KINDS[model].alpha, **SECURE, **options)
+    rng = np.random.default_rng(0)
+    peers = []
+    for name, own, scale in (("a", classes, factor), ("b", [0, 1], 1.0), ("c", [0, 1], 1.0)):
+        y = rng.choice(own, 60)
+        X = rng.normal(1, 0.1, (60, 2))
+        X[:, 0] *= scale * WEIGHTS_G[y]
+        peers.append(PeerPlan(name, Rows(X, y)))
+    world = World(tuple(peers), peers[0].rows, card=task, seconds=60.0, sample_every_s=0.0)
+    simulation = Simulation(world, 1)
+    simulation.run()
+    (status,) = simulation.hosts[0].node.status(START + 60.0)["tasks"]
+    assert ("weight averages" in (status["notice"] or "")) == (factor != 1.0)
