@@ -23,8 +23,6 @@ from ..home.datasets import Dataset, find_by_source
 from ..home.uploads import PendingUpload, delete_unused_uploads, is_upload
 from ..tabular.io.source_spec import Source, stat_source
 from ..text.errors import ControlError, Exit
-from ..text.formatting import join_names
-from ..text.user_messages import suggest_options
 from ..worker.requests import FileProfiled, FormatOverrides, MappedTask, ProfileFile
 from .data_sources import DataSources, reads_file
 from .data_watcher import MAX_READ_TIME_FRACTION, FileStamp
@@ -148,7 +146,7 @@ class DataFile:
 
         `selector` holds the sheet and layout options that follow the path in a source string, such
         as `#2026#header=3`. With `is_newer`, those options are the stored ones of an earlier
-        export, and must still find its columns.
+        export, and must still fit.
 
         Raises ControlError, and changes nothing, if the file is not a table or cannot be stored.
         """
@@ -286,6 +284,7 @@ class DataFile:
             current = Source.parse(self._require_source())
             part = current.part if sheet is None else sheet or None
             source = str(replace(current, part=part, layout=layout))
+            self._datasets.registry.confirm_header(source)
             result, follows = await self._profile_replacement(source, current.path)
             self._rows.replace(source, result.target, follows)
             await self._datasets.register([source], adopt_layout=True)
@@ -353,14 +352,14 @@ class DataFile:
         """Make an upload the default data file, and switch over each task that used the old file
         and fits the new one.
         """
-        result, follows = await self._profile_replacement(
-            f"{file.path}{selector}", file.destination
-        )
+        pending = f"{file.path}{selector}"
+        earlier = self._datasets.registry.find(self._rows.load_defaults().source or "")
+        if is_newer and earlier is not None:
+            pending += f"#like={earlier.id}"
+        result, follows = await self._profile_replacement(pending, file.destination)
         # The id of the dataset belongs to the temporary path.
         result = msgspec.structs.replace(result, profile={**result.profile, "dataset": None})
         used = self._rows.files(moving=[key for key, is_moved in follows.items() if is_moved])
-        if is_newer:
-            self._check_stored_header(selector, result)
         if not self._is_new_export(f"{file.destination}{selector}", result):
             used |= self._datasets.list_needed_files()
         destination = await asyncio.to_thread(file.commit, used)
@@ -376,19 +375,6 @@ class DataFile:
             result = msgspec.structs.replace(result, profile=profile)
         await self._cache_profile(result)
         return result.profile
-
-    def _check_stored_header(self, selector: str, result: FileProfiled) -> None:
-        """Raise ControlError if a stored header does not find the default dataset's columns."""
-        header = Source.parse(selector).layout.get("header")
-        dataset = self._datasets.registry.find(self._rows.load_defaults().source or "")
-        if header is None or dataset is None or set(dataset.columns) <= set(result.columns):
-            return
-        message = (
-            f"With the earlier file's header setting, {header}, the columns of this file would be "
-            f"{join_names(result.columns)}. They were {join_names(dataset.columns)}."
-        )
-        step = suggest_options("check --header", "confirm or change the header", "header")
-        raise ControlError(message, step, Exit.SCHEMA)
 
     def _is_new_export(self, source: str, result: FileProfiled) -> bool:
         """Return True if an upload has the name and all the columns of a dataset, whose studies may

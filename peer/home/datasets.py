@@ -74,6 +74,8 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
         The smallest row hashes, by which a copy of the rows is recognized under another name.
     kinds
         The column types that the owner has chosen in the page.
+    headers
+        For each header option in use, the checksums of the headers that the files had at first.
     encoding
         None until the owner of a dataset that release 0.15.0 has registered is known to need no
         question about its encoding.
@@ -109,6 +111,7 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
     split_by: str | None = None
     split_time: str | None = None
     kinds: dict[str, str] = {}
+    headers: dict[str, list[list[int]]] = {}
     withheld: list[str] = []
     has_collected_withheld: bool = False
     parent: str = ""
@@ -174,6 +177,13 @@ class DatasetRegistry:
             ):
                 return dataset.source
         return source
+
+    def confirm_header(self, source: str) -> None:
+        """Record the owner's word that the header option of a source fits its present files."""
+        with self.edit() as datasets:
+            dataset = find_by_source([each for each in datasets if not each.is_removed], source)
+            if dataset is not None:
+                dataset.headers.pop(Source.parse(source).layout.get("header", ""), None)
 
     @contextmanager
     def edit(self) -> Iterator[list[Dataset]]:

@@ -39,6 +39,7 @@ from ..tabular.io.source_spec import Source
 from ..tabular.io.table import Table, process_table
 from ..text.errors import ControlError
 from ..text.user_messages import get_cause
+from .declared_headers import check_declared_header
 from .live_logs import limit_to_newest_part
 from .remembered_headers import restore_header
 from .repeated_rows import RowHashes, hash_rows, load_row_hashes, remember_row_hashes
@@ -102,6 +103,8 @@ def register_source(
     """
     registry = DatasetRegistry(home)
     try:
+        if adopt_layout:
+            registry.confirm_header(source)
         with_sketch = update_sketch or compare_all_rows or registry.find(source) is None
         inspection = inspect_file(
             home, source, with_sketch=with_sketch, count_rows=compare_all_rows
@@ -112,7 +115,7 @@ def register_source(
             if adopt_layout:
                 dataset.source = source
             _update(home, datasets, dataset, inspection, repeated)
-        restore_encoding(home, dataset, Source.parse(source))
+        check_declared_header(home, dataset, restore_encoding(home, dataset, Source.parse(source)))
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
     return dataset
@@ -210,9 +213,12 @@ def add_dataset(
             f"use up to {MAX_NAME_CHARS} letters, digits, spaces, dots, hyphens and parentheses"
         )
         raise DataError(f"{name[:MAX_NAME_CHARS]!r} cannot be the name of a dataset.", advice)
-    inspection = inspect_file(home, source, count_rows=True, dataset_name=name if replace else None)
-    notes = list(inspection.encoding_notes)
     try:
+        if replace:
+            DatasetRegistry(home).confirm_header(source)
+        dataset_name = name if replace else None
+        inspection = inspect_file(home, source, count_rows=True, dataset_name=dataset_name)
+        notes = list(inspection.encoding_notes)
         repeated = _find_repeated(home, inspection)
         with DatasetRegistry(home).edit() as datasets:
             named = find_by_reference(datasets, name) if name is not None else None
@@ -239,7 +245,7 @@ def add_dataset(
             dataset.is_kept = True
             _update(home, datasets, dataset, inspection, repeated)
             _remember_entries(dataset, mapping)
-        restore_encoding(home, dataset, Source.parse(source))
+        check_declared_header(home, dataset, restore_encoding(home, dataset, Source.parse(source)))
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
     return DatasetAdded(
@@ -365,6 +371,7 @@ def _find_or_create(
             dataset.name = _choose_name(datasets, inspection.source)
             dataset.source = inspection.source
             dataset.is_removed = False
+            dataset.headers = {}
             dataset.encoding = StoredEncoding()
         return dataset
     is_id_taken = any(other.id == inspection.origin for other in datasets)
@@ -479,6 +486,7 @@ def _repoint(
         location for location in former if location != identify_location(inspection.source)
     ]
     dataset.parts = []
+    dataset.headers.pop(Source.parse(inspection.source).layout.get("header", ""), None)
     dataset.encoding = StoredEncoding()
     return [f"{label} lacks {', '.join(missing)}, which the previous file had."] if missing else []
 

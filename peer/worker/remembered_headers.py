@@ -15,12 +15,14 @@ from ..learning.errors import DataError
 from ..tabular.io.source_spec import Source
 from ..tabular.io.table import MissingHeader, read_table
 from ..text.errors import ControlError
+from .declared_headers import check_declared_header
 from .stored_encodings import restore_encoding
 
 
 def restore_header(home: Path | str | None, source: str, dataset_name: str | None = None) -> str:
     """Return `source` with the encoding of its dataset, and with the column names that the dataset
-    last had if one of its files has no header. Raises DataError.
+    last had if one of its files has no header. Raises DataError, also if a header option no longer
+    fits.
 
     Both become options of the source, so that a snapshot of the files can be read again without the
     registry. Pass `dataset_name` if the dataset is about to be pointed at `source`, and therefore
@@ -34,10 +36,14 @@ def restore_header(home: Path | str | None, source: str, dataset_name: str | Non
         dataset = registry.find(source)
         if dataset is not None:
             parsed = restore_encoding(Path(home), dataset, parsed)
+        if earlier := registry.get(parsed.layout.get("like", "")) or dataset:
+            check_declared_header(Path(home), earlier, parsed)
         if dataset_name is not None:
             dataset = registry.get(dataset_name)
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
+    if "like" in parsed.layout:
+        parsed = replace(parsed, layout={**parsed.layout, "like": ""})
     if parsed != Source.parse(source):
         source = str(parsed)
     # The registry holds the columns of a pivoted table, not those of its file.

@@ -79,9 +79,13 @@ def test_stored_header_is_kept_while_it_fits_and_questioned_otherwise(owner):
     owner.upload(path)
     owner.sees("71 rows")
 
+    path.write_text(titled.replace("rooms", "bedrooms") + plain.splitlines()[1] + "\n")
+    owner.upload(path)
+    owner.sees("bedrooms")
+
     path.write_text(plain)
     owner.upload(path)
-    owner.sees("They were area, age, rooms and price")
+    owner.sees("Line 4 of export.csv was its header")
     assert owner.get("/data")["data"]["rows"] == 71
     owner.audit("stored-header")
     owner.page.get_by_label("Header:").first.fill("")
@@ -90,6 +94,70 @@ def test_stored_header_is_kept_while_it_fits_and_questioned_otherwise(owner):
     assert owner.read(".first-rows tbody tr").splitlines()[0].split("\t") == plain.split()[1].split(
         ","
     )
+
+
+def test_followed_original_keeps_the_layout_while_it_fits(owner):
+    def count_rows():
+        task = owner.find_task("lots")
+        return (task["rows"] or 0) + (task["test_rows"] or 0)
+
+    def follow():
+        owner.page.get_by_label("give the original’s path").fill(str(path))
+        owner.click("Follow this file")
+
+    lots = make_houses(11, 90).add_prefix("lot_")
+    names = ",".join(lots)
+    swapped = lots[["lot_age", "lot_area", "lot_rooms", "lot_price"]]
+    path = owner.write("lots.csv", lots[:60].set_axis(list("abcd"), axis=1))
+    owner.upload(path)
+    owner.sees("lots.csv", "h1")
+    owner.page.get_by_label("Header:").fill(names)
+    owner.click("Read the file again")
+    owner.sees("as you said")
+    owner.type("task", "new", "lots", "--target", "lot_price", "--yes")
+
+    owner.write("lots.csv", swapped.set_axis(list("bacd"), axis=1))
+    follow()
+    owner.sees("lots.csv now has the header b, a, c and d")
+    assert owner.get("/data")["is_copy"]
+    owner.write("lots.csv", lots[:70].set_axis(list("abcd"), axis=1))
+    follow()
+    owner.until(lambda: count_rows() == 70, count_rows)
+    lots[70:80].to_csv(path, mode="a", header=False, index=False)
+    owner.until(lambda: count_rows() == 80, count_rows)
+
+    owner.write("lots.csv", swapped)
+    owner.go_to("/")
+    owner.sees("lots.csv now has the header lot_age, lot_area")
+    owner.unfold("now has the header")
+    owner.audit("changed-header-home")
+    owner.page.get_by_role("link", name="Check the header").click()
+    owner.sees("Your rows cannot be read.")
+    owner.audit("changed-header")
+    owner.page.get_by_label("Header:").fill("")
+    owner.click("Read the file again")
+    owner.until(lambda: count_rows() == 90, count_rows)
+    owner.type("task", "close", "lots", "--yes")
+
+
+def test_followed_file_is_asked_for_its_header_and_takes_an_encoding(owner):
+    path = owner.write("towns.csv", {})
+    towns = pd.DataFrame({"town": ["Kraków", "Łódź"] * 20, "size": range(40), "age": range(40)})
+    towns.to_csv(path, index=False, header=False, encoding="cp1250")
+    added = owner.post("/datasets", source=str(owner.write("any.csv", make_houses(12))))
+    owner.post(f"/datasets/{added['dataset']['id']}/select")
+    owner.log_in()
+    owner.go_to("/data")
+    owner.page.get_by_label("Or follow a file").fill(str(path))
+    owner.click("Follow this file")
+    owner.sees("towns.csv has no header")
+    owner.page.get_by_label("Header:").last.fill("town,size,age")
+    owner.page.keyboard.press("Enter")
+    owner.sees("towns.csv", "h1")
+    owner.page.get_by_label("Encoding").fill("cp1250")
+    owner.click("Read the file again")
+    owner.sees("Encoding cp1250, as you said")
+    assert "Łódź" in owner.read(".first-rows")
 
 
 def test_undoing_a_typed_header_leaves_no_raw_option(owner):

@@ -21,7 +21,7 @@ from urllib.parse import quote, unquote
 
 from .file_listing import list_files, would_list
 
-OPTION: Final = re.compile(r"#(encoding|header|names|newest|pivot|carry)=([^#/]*)$")
+OPTION: Final = re.compile(r"#(encoding|header|like|names|newest|pivot|carry)=([^#/]*)$")
 
 BUNDLED_PREFIX: Final = "sklearn:"
 
@@ -47,7 +47,8 @@ class Source:
     layout : mapping of str to str
         The options "encoding", "header", "pivot" and "carry", where they are given. The trainer
         adds the dataset's "encoding", "names", the header for files that lack one, and "newest",
-        the number of bytes to read from the end of a log that exceeds the size limit.
+        the number of bytes to read from the end of a log that exceeds the size limit. A new
+        file that inherits a dataset's layout has that dataset's id as "like" until it is checked.
     """
 
     location: str

@@ -10,6 +10,8 @@ from starlette.requests import Request
 from ...operations.departures import remove_dataset
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
+from ...tabular.io.source_spec import Source
+from ...worker.requests import InspectSource
 from ..routing import ApiRoute, json_route
 from .uploads import UploadQuery, receive_upload
 
@@ -22,12 +24,18 @@ class NewDataset(RequestModel, frozen=True):
 
     With `replace`, the existing dataset `name` is pointed at that file and keeps its budget and
     settings. `map` adds entries to the dataset's saved mapping, and an empty value deletes one.
+
+    With `layout_changes`, the file is read with the sheet and layout of the dataset `name`, if
+    any, apart from those entries. It is refused if the stored header does not fit it.
     """
 
     source: Annotated[str, msgspec.Meta(min_length=1)]
     name: str | None = None
     replace: bool = False
     map: dict[str, str] = msgspec.field(default_factory=dict)
+    layout_changes: dict[Literal["sheet", "header", "pivot", "carry", "encoding"], str] | None = (
+        None
+    )
 
 
 class DatasetReader(ResponseModel, frozen=True):
@@ -91,9 +99,23 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         await daemon.datasets.synchronize()
         return describe_datasets()
 
+    async def inherit_layout(text: str, params: NewDataset) -> str:
+        dataset = daemon.datasets.registry.get(params.name or "")
+        given = Source.parse(text)
+        earlier = given if dataset is None else Source.parse(dataset.source)
+        changes = dict(given.layout)
+        changes.update((params.layout_changes or {}).items())
+        part = changes.pop("sheet", given.part or earlier.part)
+        source = Source(given.location, part or None, {**earlier.layout, **changes})
+        if dataset is not None and "header" in source.layout and "header" not in changes:
+            await daemon.read_file(InspectSource(f"{source}#like={dataset.id}"))
+        return str(source)
+
     async def add(request: Request, params: NewDataset) -> DatasetAdded:
         """Register a file as a dataset, or point a dataset at another file."""
         source = daemon.datasets.registry.resolve(params.source)
+        if params.layout_changes is not None:
+            source = await inherit_layout(source, params)
         added = await daemon.datasets.add(
             source, params.name, replace=params.replace, mapping=params.map
         )

@@ -50,7 +50,7 @@ class UploadQuery(TableLayout, frozen=True):
     """Query parameters of a data upload. `name` is the file name.
 
     Set `is_newer` if the layout is the stored one of the default data file, which the upload
-    replaces. The upload is then refused if that header no longer finds the file's columns.
+    replaces. The upload is then refused if that header no longer fits the file.
     """
 
     name: str = "rows"

@@ -45,6 +45,16 @@ export async function selectDataset(dataset) {
 	await refresh();
 }
 
+/** Render a link to My data that shows this dataset there. */
+export function renderDatasetLink(dataset, label) {
+	const onclick = async (event) => {
+		event.preventDefault();
+		if (dataset) await selectDataset(dataset);
+		location.hash = "#/data";
+	};
+	return h("a", { href: "#/data", onclick }, label);
+}
+
 export const getDefaultDataset = () => state.datasets.find((dataset) => dataset.is_default);
 
 /** Render the choice of the dataset from which new tasks, studies and offers are made. My data shows the same one. */

@@ -4,7 +4,7 @@ import { actionButton } from "./action-button.js";
 import { get, post } from "./api.js";
 import { computeTicks, renderTable, withTableToggle } from "./charts.js";
 import { createSelect, renderField, renderFold, renderParagraphs, renderSection } from "./controls.js";
-import { selectDataset } from "./dataset-choice.js";
+import { renderDatasetLink } from "./dataset-choice.js";
 import { createResponsiveBox, h, s } from "./dom.js";
 import { formatDate } from "./format.js";
 import { findDatasetOf } from "./state.js";
@@ -83,13 +83,8 @@ export const renderAccuracy = ({ series, answer }) => !series.length && answer.a
 
 /** Render the warnings about series that may be misread, and about stale and unusual readings. */
 export function renderForecastWarnings(summary, dataset) {
-	const showDataset = async (event) => {
-		event.preventDefault();
-		if (dataset) await selectDataset(dataset);
-		location.hash = "#/data";
-	};
 	const isStale = [summary, ...summary.series].some((each) => each.is_stale);
-	const copyNotice = summary.is_copy && h("p", { class: isStale ? "trouble" : "soft" }, "This task reads an uploaded copy, which gets no new readings. ", h("a", { href: "#/data", onclick: showDataset }, "Follow the original"));
+	const copyNotice = summary.is_copy && h("p", { class: isStale ? "trouble" : "soft" }, "This task reads an uploaded copy, which gets no new readings. ", renderDatasetLink(dataset, "Follow the original"));
 	if (summary.series.length) return [renderSeriesWarnings(summary.series), copyNotice];
 	const warnings = [summary.doubt].filter(Boolean);
 	if (summary.is_stale) warnings.push(`The readings are stale. The last one is from ${formatMoment(summary.last_reading)}.`);

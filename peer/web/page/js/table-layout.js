@@ -10,14 +10,12 @@ const LABELS = {
 	header: "Header: its line number, the column names separated by commas, or “none”",
 	pivot: "Pivot a long table: its quantity, time and value columns, separated by commas",
 	carry: "Copy baseline values to later rows: the identifier column",
+	encoding: "Encoding, if letters look wrong, such as cp1252",
 };
 
 let lastInputId = 0; // The current file and a new upload may each have a form.
 
 export const LAYOUT_OPTIONS = Object.keys(LABELS);
-
-/** Return the layout options that an error's suggested fix sets. */
-export const findSuggestedOptions = (error) => Object.keys(LABELS).filter((name) => setsOption(error.action, name));
 
 /** Render fields for the options in `names`. `apply` receives the `current` layout with the entered values. */
 export function renderLayoutForm(names, current, apply) {
@@ -40,7 +38,7 @@ export function createUpload(send) {
 			await send(file, { ...layout, ...query });
 			element.replaceChildren();
 		} catch (error) {
-			const names = [...new Set([...findSuggestedOptions(error), ...Object.keys(layout)])];
+			const names = [...new Set([...LAYOUT_OPTIONS.filter((name) => setsOption(error.action, name)), ...Object.keys(layout)])];
 			element.replaceChildren();
 			if (!names.length) throw error;
 			const form = renderLayoutForm(names, layout, (changed) => upload(file, changed));

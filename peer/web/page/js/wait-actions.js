@@ -2,6 +2,7 @@
 
 import { actionButton } from "./action-button.js";
 import { accept, post } from "./api.js";
+import { renderDatasetLink } from "./dataset-choice.js";
 import { renderPathForm } from "./followed-file.js";
 import { h } from "./dom.js";
 import { findDatasetOf, getCard } from "./state.js";
@@ -41,6 +42,7 @@ const CONTROLS = {
 export function renderTaskAction(task, action) {
 	if (action.place) return renderAction(action);
 	const dataset = findDatasetOf(task.id);
+	if (dataset && setsOption(action, "header")) return h("p", {}, renderDatasetLink(dataset, "Check the header under My data"));
 	if (dataset && setsOption(action, "replace")) return renderPathForm(dataset, { id: `path-${task.id}`, label: "If the file has moved, give its new path on this device" });
 	if (action.kind === "repair" && action.command.startsWith("chinwag data map ")) return renderLink("Match the columns", `#/columns/${task.id}`);
 	return CONTROLS[action.kind]?.(task, action) ?? renderAction(action);
