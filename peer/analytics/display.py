@@ -16,7 +16,7 @@ from ..text.user_messages import UserMessage
 from .disclosure.noise_notes import restore_note
 from .interval_precision import extend_precision, format_inference
 from .labels import Labels
-from .private_intervals import append_intervals
+from .private_intervals import MEANS_TITLE, append_intervals
 from .queries.query_results import (
     EVENTS,
     HIDDEN,
@@ -200,7 +200,7 @@ def format_sections(answer: Answer) -> list[SectionText]:
 def format_display(answer: Answer, share: float | None) -> AnswerText:
     """Return all text of an answer, as the commands, the page and the report show it."""
     return {
-        "warnings": list(answer.warnings),
+        "warnings": list(map(restore_note, answer.warnings)),
         "table": format_table(answer),
         "statistics": format_statistics(answer),
         "sections": format_sections(answer),
@@ -241,12 +241,16 @@ def _list_table_one_cells(answer: Answer) -> list[tuple[str, str, str]]:
     headings = {}
     by_variable: dict[str, list[tuple[str, str, str]]] = {}
     overall = answer.get_section(OVERALL)
+    errors = answer.get_section(MEANS_TITLE)
+    intervals = {tuple(row[: answer.keys]): row[-3:-1] for row in errors.table} if errors else {}
     for row in answer.table:
         group = list(map(format_cell, row[2 : answer.keys]))
         heading = ", ".join(map(_format_level, variables, group, strict=False)) or "all"
         headings[", ".join(group)] = heading
         by_variable.setdefault(format_cell(row[0]), []).extend(
-            _format_summary([*row[:2], *row[answer.keys :]], heading)
+            _format_summary(
+                [*row[:2], *row[answer.keys :]], heading, intervals.get(tuple(row[: answer.keys]))
+            )
         )
     for row in overall.table if overall and len(overall.columns) == 9 else ():
         by_variable.setdefault(format_cell(row[0]), []).extend(_format_summary(row, "overall"))
@@ -300,7 +304,9 @@ def mark_absent_summary(count: Cell) -> str:
     return BLANK
 
 
-def _format_summary(row: list[Cell], heading: str) -> Iterator[tuple[str, str, str]]:
+def _format_summary(
+    row: list[Cell], heading: str, interval: Sequence[Cell] | None = None
+) -> Iterator[tuple[str, str, str]]:
     variable, level, n, percent, mean, sd, q1, median, q3 = map(format_cell, row)
     if level:
         yield (
@@ -313,6 +319,9 @@ def _format_summary(row: list[Cell], heading: str) -> Iterator[tuple[str, str, s
     else:
         absent = mark_absent_summary(row[2])
         yield f"{variable}, mean (SD)", heading, absent if mean == BLANK else f"{mean} ({sd})"
+        if interval is not None:  # A noisy mean misleads without its error beside it.
+            text = " to ".join(map(format_cell, interval))
+            yield f"{variable}, 95% interval of the mean", heading, BLANK if mean == BLANK else text
         yield (
             f"{variable}, median [Q1, Q3]",
             heading,

@@ -51,6 +51,7 @@ from ..tabular.loader import PredictionInput, open_manual_row, open_to_predict
 from ..tabular.refused_rows import RefusedRows
 from ..tabular.series.log_tail import ends_in_empty_row
 from ..tabular.series.newest_row import NewestRow, drop_overdue_readings, find_newest_row
+from ..text.user_messages import add_hint
 from .file_prediction import predict_table
 from .margins import widen_margin
 from .served_model import ServedModel
@@ -187,6 +188,9 @@ def _predict_row(
             alone = _predict(target.baseline, X, None if blanked else target.baseline_margin)
         answers.append(TargetPrediction(target.model.task.target.name, now, alone))
     first = answers[0] if 0 in served.targets else TargetPrediction("", Prediction(), None)
+    refusal = None
+    if error is not None:
+        refusal = add_hint(error.sentence, f"To get a prediction, {error.next}")
     return RowPredicted(
         served.first.variant,
         first.now,
@@ -195,7 +199,7 @@ def _predict_row(
         imputed=imputed,
         has_inputs=not reader.inputs.mark_rows_without_inputs(row)[0],
         is_doubtful=bool(first.now.unfamiliar) or reader.is_doubtful(row),
-        refusal=None if error is None else f"{error.sentence} To get a prediction, {error.next}",
+        refusal=refusal,
     )
 
 

@@ -39,7 +39,7 @@ from ..statistics.order_statistics import make_bin_edges
 from ..statistics.survival import tabulate_curves
 from ..statistics.tail_probabilities import Z_95
 from .long_tails import has_long_tail
-from .noise_notes import NO_CORRELATION, TOO_NOISY
+from .noise_notes import MUCH_NOISE, NO_CORRELATION, TOO_NOISY
 
 DEFAULT_BINS: Final = 20
 
@@ -62,7 +62,6 @@ shown.
 """
 
 FEW_BINS: Final = "Ask with more --bins, or create a study with a narrower --range."
-MUCH_NOISE: Final = "The noise is large for these rows, so use wider groups or a larger --spend."
 
 OCCUPIED_SIGNAL: Final = 4.5
 """The noise threshold for a bin of a range search. One of its 212 bins passes by chance in 0.1% of

@@ -24,6 +24,7 @@ TOO_NOISY: Final = _define_note(
 NO_CORRELATION: Final = _define_note(
     "A correlation is empty if a variance is within the noise. Use"
 )
+MUCH_NOISE: Final = _define_note("The noise is large for these rows, so use wider groups or")
 UNRELIABLE: Final = _define_note(
     "The noise exceeds the information about some coefficients, so they may be biased towards zero and their intervals too narrow. "
     "Use fewer terms, tighter ranges or"
@@ -31,5 +32,8 @@ UNRELIABLE: Final = _define_note(
 
 
 def restore_note(note: str) -> str:
-    """Return a stored note with its plain wording, if it has one."""
-    return _MESSAGES.get(note, note)
+    """Return a stored note or warning with its plain wording, if its end has one."""
+    for text, message in _MESSAGES.items():
+        if note.endswith(text):
+            return UserMessage(note, note.removesuffix(text) + message.plain)
+    return note

@@ -47,7 +47,7 @@ def add_provenance(
             f"Not included: {format_list(unapproved)}, where a few new or changed rows were waiting for the owner's approval."
         )
     if entry.snapshot is not None:
-        day = time.strftime("%Y-%m-%d %H:%M", time.localtime(log.entries[entry.snapshot].at))
+        day = time.strftime("%Y-%m-%d %H:%M %Z", time.localtime(log.entries[entry.snapshot].at))
         sentences.append(
             f"The rows are those of the {'start' if entry.snapshot == 1 else 'refresh'} of {day} (log entry {entry.snapshot})."
         )

@@ -4,8 +4,10 @@ for it.
 
 from __future__ import annotations
 
+import asyncio
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -44,6 +46,9 @@ from ...text.errors import ControlError, Exit
 from ..routing import json_route, resolve_task
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Preview
+
+FINAL_ROWS_WAIT_S: Final = 10.0
+"""Seconds for which closing waits for the trainer. A command waits 15 seconds for its response."""
 
 DESCRIPTION_WARNING: Final = (
     "The present model stays in use until its devices have accepted, for at most three days. If the rows of a device that has accepted "
@@ -209,6 +214,10 @@ class LifecycleEndpoints:
         """End a task on all devices, which keep their models. Only its author may do this."""
         task, _ = resolve_task(self._daemon, request)
         await send_notice(self._daemon, "close", task)
+        # This stores the final rows, so that a file which the owner changes next is not among them.
+        renewal = self._daemon.served_models.refresh(task, is_asked=False)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.shield(renewal), FINAL_ROWS_WAIT_S)
         return TaskNamed(id=task.hex())
 
     async def take_over(self, request: Request) -> TaskNamed:

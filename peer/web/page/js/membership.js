@@ -111,7 +111,7 @@ function renderConsentMove({ id, terms }, founder) {
 export function renderSharedInvitations() {
 	if (!state.status.may_invite) return null;
 	const devices = createInput("invite-devices", { type: "number", min: 1, value: 10, required: true });
-	const days = createInput("invite-days", { type: "number", min: 1, max: 30, value: 1, required: true });
+	const days = createInput("invite-days", { type: "number", min: 0.01, max: 30, step: "any", value: 1, required: true });
 	const create = async () => {
 		checkFields(devices, days);
 		links.shared = await post("/invites", { devices: Number(devices.value), ttl_s: Math.round(Number(days.value) * DAY_S) });

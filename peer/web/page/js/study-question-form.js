@@ -4,6 +4,7 @@ import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
 import { checkFields, createCheckbox, createInput, createSelect, renderCheckbox, renderField } from "./controls.js";
 import { h } from "./dom.js";
+import { patchChildren } from "./patch.js";
 import { renderAnswer } from "./study-log.js";
 import { describeColumns } from "./study-terms.js";
 
@@ -63,7 +64,8 @@ function parseValues(study, text = "") {
 	return text.split(",").map((value) => value.trim()).filter(Boolean);
 }
 
-export function renderQuestionForm(study, path, onAsked) {
+/** Create the form. Its `update` takes the study again, whose columns and devices change with each refresh. */
+export function createQuestionForm(study, path, onAsked) {
 	const inputs = {
 		first: createInput("first", { list: "study-columns" }),
 		second: createInput("second", { list: "study-columns" }),
@@ -79,7 +81,7 @@ export function renderQuestionForm(study, path, onAsked) {
 	const offered = Object.keys(KINDS).filter((name) => !study.epsilon || !EXACT_KINDS.includes(name));
 	const kind = createSelect("kind", offered.map((name) => [name, KINDS[name][0]]), "describe", showFields);
 	const where = createInput("where");
-	const spend = createInput("spend", { type: "number", min: 0.1, max: 100, step: "any" });
+	const spend = createInput("spend", { type: "number", min: 0.001, max: 100, step: "any" });
 	const partial = createCheckbox();
 	const fields = h("div", { class: "stack" });
 	const preview = h("div");
@@ -139,19 +141,26 @@ export function renderQuestionForm(study, path, onAsked) {
 		if (event.key === "Enter" && event.target.matches("input")) ask.click();
 	};
 	showFields();
-	return h(
+	const omission = renderCheckbox(partial, "Go on without absent devices");
+	const hints = h("div");
+	const update = (current) => {
+		study = current;
+		omission.hidden = !mayOmitDevices(study);
+		patchChildren(hints, h("p", { class: "soft small" }, describeExpressions(study)), renderSuggestions(study));
+	};
+	const element = h(
 		"div",
 		{ class: "stack", onkeydown },
 		renderField("Analysis", kind),
 		fields,
 		renderField("Filter, such as age >= 65 and sex == 'F' (optional)", where),
 		study.epsilon && renderField("Percent of the budget to spend (optional)", spend),
-		mayOmitDevices(study) && renderCheckbox(partial, "Go on without absent devices"),
-		h("p", { class: "soft small" }, describeExpressions(study)),
-		renderSuggestions(study),
+		omission,
+		hints,
 		h("div", { class: "acts" }, ask, study.epsilon && tryOut),
 		askError,
 		tryError,
 		preview,
 	);
+	return { element, update };
 }

@@ -1,6 +1,6 @@
 // The Try it view: an input form with live predictions from the served and local models, and downloads.
 
-import { get, getForm, predict } from "../api.js";
+import { get, getForm, post } from "../api.js";
 import { renderHistogram, renderTable } from "../charts.js";
 import { h, announce } from "../dom.js";
 import { renderAction } from "../waits.js";
@@ -43,7 +43,7 @@ export default function predictView(taskName) {
 	const container = h("div");
 	if (!task) {
 		const heading = taskName ? `This device has no model of ${taskName} yet.` : "There is nothing to ask yet.";
-		return { page: h("div", {}, tabs, h("h1", {}, heading), h("p", {}, "As soon as this device has learned something, you can try its predictions here.")) };
+		return { page: h("div", { class: "narrow" }, tabs, h("h1", {}, heading), h("p", {}, "As soon as this device has learned something, you can try its predictions here.")) };
 	}
 	if ("forecast" in task) return { page: h("div", {}, tabs, renderForecastAnswer(task)) };
 	if (!vertical.includes(task) && getMedium(getCard(task).columns)) {
@@ -58,8 +58,8 @@ export default function predictView(taskName) {
 		shownFields = listFields(schema);
 		container.replaceChildren(renderForm(schema, loadForm), ...renderDownloads(task));
 	}
-	if (vertical.includes(task)) container.append(renderVerticalTask(task));
-	else loadForm().catch((error) => container.append(h("h1", {}, error.message), error.action ? renderAction(error.action) : ""));
+	container.append(vertical.includes(task) ? renderVerticalTask(task) : h("p", { role: "status" }, "Loading the model …"));
+	if (!vertical.includes(task)) loadForm().catch((error) => container.replaceChildren(h("h1", {}, error.message), error.action ? renderAction(error.action) : ""));
 	return { page: h("div", {}, tabs, container) };
 }
 
@@ -85,6 +85,7 @@ function renderForm(schema, reloadForm) {
 	const values = savedValues.get(key);
 	let isPending = false,
 		isStale = false,
+		keepsOutliers = false, // It holds until the next change of a value.
 		lastText = "";
 	const show = (...parts) => {
 		answer.replaceChildren(...parts.filter(Boolean));
@@ -94,16 +95,21 @@ function renderForm(schema, reloadForm) {
 		lastText = output;
 	};
 	const showPrediction = async () => {
+		const question = { values, keep_outliers: keepsOutliers ? Object.keys(values) : [] };
 		// The page's own status is not reloaded while the user types, and another device may have joined meanwhile.
-		const [output, { tasks }] = await Promise.all([predict(schema.id, values), get("/status")]);
+		const [output, { tasks }] = await Promise.all([post(`/predict/${schema.id}`, question), get("/status")]);
 		const task = tasks.find(({ id }) => id === schema.id) ?? tasks.find(({ name }) => name === schema.name);
-		show(...renderOutput({ ...schema, isShared: Boolean(task) && isShared(task) }, output));
+		const override = output.refusal && output.has_inputs && h("button", { type: "button", class: "button plain", onclick: () => requestPrediction(true) }, "The value is real: predict anyway");
+		const caveat = question.keep_outliers.length > 0 && h("p", { class: "trouble" }, "The model has learned from no such value, so it may be far off.");
+		if (caveat) output.now.margin = null; // It was measured on ordinary rows.
+		show(...renderOutput({ ...schema, isShared: Boolean(task) && isShared(task) }, output), override || caveat);
 	};
 	const showError = async (error) => {
 		await reloadForm().catch(() => null); // The error below says enough.
 		show(h("h1", {}, renderTitle(schema)), h("p", { class: "trouble" }, error.message));
 	};
-	const requestPrediction = async () => {
+	const requestPrediction = async (isConfirmed) => {
+		keepsOutliers = isConfirmed === true;
 		isStale = true;
 		if (isPending) return; // Keep one request in flight, then send the latest values.
 		isPending = true;

@@ -15,7 +15,7 @@ import { renderAction } from "../waits.js";
 import { getStudyDataset, renderAcceptanceNotes, renderAcceptForm } from "../study-acceptance.js";
 import { createQuestionLog, renderTable } from "../study-log.js";
 import { renderPlanForm, renderPlanProgress, renderReportLinks } from "../study-plan-run.js";
-import { mayOmitDevices, renderQuestionForm } from "../study-question-form.js";
+import { createQuestionForm, mayOmitDevices } from "../study-question-form.js";
 import { renderPlan, renderTerms } from "../study-terms.js";
 import { isApprovalOpen, renderApproval, renderOptionalApproval } from "../task-progress.js";
 
@@ -109,12 +109,14 @@ const renderStudyRow = (study) =>
 function createStudyPage(path, update) {
 	const [head, review, consent, offer, form, planForm, planProgress, devices, terms] = Array.from({ length: 9 }, createSlot);
 	const log = createQuestionLog(path);
+	let question = null;
 	const spending = h("p", { class: "soft" });
 	const load = async () => {
 		const [study, { questions }, run] = await Promise.all([get(path), get(`${path}/questions`), get(`${path}/plan/run`)]);
 		const isInvited = needsOwner(study) && study.decision === "offered" && !study.is_analyst;
 		const isUnderReview = study.held.length > 0; // No other request is shown meanwhile, because all have the same buttons.
 		const approval = !isUnderReview && getApprovals().find(({ id }) => id === study.id);
+		const isAsked = isUnderReview || isInvited || Boolean(approval);
 		const mayAsk = study.is_analyst && study.state === "running";
 		const hasAnswers = questions.some((question) => question.state === "answered");
 		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length, state.standing.map((grant) => grant.state), findColumnMapping(study)];
@@ -135,8 +137,10 @@ function createStudyPage(path, update) {
 		const dataset = getStudyDataset(study)?.name;
 		consent.show(consentKey, () => isInvited && renderRequestCard(renderRequestTitle(study.form), renderTerms(study, dataset, findColumnMapping(study)), renderPlan(study, path), renderAcceptForm(study, path)));
 		review.show([study.held, findColumnMapping(study)], () => isUnderReview && renderReview(study, path));
-		offer.show([Boolean(renderStandingOffer()), isUnderReview], () => !isUnderReview && renderStandingOffer());
-		form.show([mayAsk, study.columns], () => mayAsk && renderSection("Ask a question", renderQuestionForm(study, path, log.reveal)));
+		offer.show([Boolean(renderStandingOffer()), isAsked], () => !isAsked && renderStandingOffer());
+		if (mayAsk) question ??= createQuestionForm(study, path, log.reveal); // A refresh must not reset a half-typed question.
+		question?.update(study);
+		form.show(mayAsk, () => mayAsk && renderSection("Ask a question", question.element));
 		spending.textContent = study.epsilon ? describeSpending(study) : "";
 		planForm.show(mayAsk, () => mayAsk && renderSection("Analysis plan", renderPlanForm(study, path, update), planProgress));
 		planProgress.show(run, () => renderPlanProgress(run, path));
