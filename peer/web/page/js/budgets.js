@@ -38,7 +38,7 @@ function renderBudget({ dataset, label, cap, spent, left, has_exact_release, cha
 		h("p", {}, h("strong", {}, label || dataset), `: ε ${spent.toFixed(2)} of ${cap} spent, enough left for ε ${left.toFixed(2)}.`),
 		h("meter", { max: cap, value: spent, "aria-label": `Spent budget of ${label || dataset}` }),
 		charges.length > 0 && h("p", { class: "soft" }, charges.map(({ name, epsilon }) => `${name}: ε ${epsilon.toFixed(2)}`).join(" · ")),
-		has_exact_release && h("p", { class: "trouble" }, "This dataset is also used without noise, which the budget does not cover."),
+		has_exact_release && h("p", { class: spent > 0 ? "trouble" : "soft" }, "This dataset is also used without noise, which the budget does not cover."),
 		h("details", {}, h("summary", {}, "Change the cap"), renderField("Total epsilon", input), actionButton("Save the cap", "Saved.", save)),
 	);
 }

@@ -7,7 +7,7 @@ import { formatBytes, formatList, pluralize } from "./format.js";
 import { isOnline, state } from "./state.js";
 
 const MAX_DRAWN_DEVICES = 13; // More names do not fit at phone width. The list of devices still gives each route.
-const MAX_NAME_LENGTH = 12;
+const MAX_NAME_LENGTH = 14;
 const MAX_EXPLAINED_LINKS = 5;
 const POLL_MS = 5000;
 
@@ -137,9 +137,14 @@ function describeDevice(peer) {
 	return { id: peer.id, name: peer.name, note, isRunning };
 }
 
+/** Shorten a long name in its middle, unless another device would then look the same. */
+function shorten(name) {
+	const cut = (text) => (text.length > MAX_NAME_LENGTH ? `${text.slice(0, MAX_NAME_LENGTH / 2)}…${text.slice(1 - MAX_NAME_LENGTH / 2)}` : text);
+	return [state.status, ...state.peers].some((other) => other.name !== name && cut(other.name) === cut(name)) ? name : cut(name);
+}
+
 function drawDevice({ name, note, isRunning, x, y, isAbove, anchor }) {
-	const shorten = (text) => (text.length > MAX_NAME_LENGTH ? `${text.slice(0, MAX_NAME_LENGTH - 1)}…` : text),
-		halo = { "paint-order": "stroke", stroke: "var(--page)", "stroke-width": "6px" },
+	const halo = { "paint-order": "stroke", stroke: "var(--page)", "stroke-width": "6px" },
 		left = x + { start: -12, middle: 0, end: 12 }[anchor],
 		top = isAbove ? y - (note ? 38 : 21) : y + 31;
 	return [

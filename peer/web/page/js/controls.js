@@ -94,7 +94,7 @@ export const VARIANTS = [
 ];
 
 /** The same for new work. Only a variant that the owner names is also exported and published, so the default names none. */
-export const DEFAULT_AND_VARIANTS = [["", "The default: auto, or the shared model of a task with noise"], ...VARIANTS];
+export const DEFAULT_AND_VARIANTS = [["", "The default"], ...VARIANTS];
 
 /** The update policies, each labelled with the totals that it shows the others. None of them hides a rare row. */
 export const UPDATE_POLICIES = [

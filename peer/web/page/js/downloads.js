@@ -56,7 +56,7 @@ function renderFilePrediction(route, disclosure) {
 		}
 		layoutForm.replaceChildren(fold);
 	};
-	const note = `You get the same rows back with a prediction for each. The column “probability” is that of the predicted class. ${disclosure}`;
+	const note = `You get the same rows back with a prediction for each. A predicted class comes with its probability. ${disclosure}`;
 	return renderSection("Predict a whole file", renderDropZone("Drop a table here, or", note, predict), status, layoutForm);
 }
 

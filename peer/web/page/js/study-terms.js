@@ -13,7 +13,7 @@ function describeValues({ levels, low, high }) {
 }
 
 function describeColumn(column) {
-	const details = [column.unit, describeValues(column)].filter(Boolean).join(": ");
+	const details = [!column.name.includes(`(${column.unit})`) && column.unit, describeValues(column)].filter(Boolean).join(": ");
 	return details ? `${column.name} (${details})` : column.name;
 }
 
