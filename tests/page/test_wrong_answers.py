@@ -98,6 +98,51 @@ def test_private_table_1_shows_the_noise_of_its_means(owners):
         assert high - low > 10
     assert "--spend" not in ada.read()
 
+    ada.window.expect("/questions")
+    for percent, advice in (
+        ("150", "to spend” must be a number"),
+        ("99.5", "a smaller percentage"),
+    ):
+        ada.page.get_by_label("Percent of the budget").fill(percent)
+        ada.click("Ask")
+        ada.sees(advice, ".fault")
+
+
+@pytest.mark.parametrize(("weights_g", "is_warned"), [((1500, 3000), False), ((5000, 8000), True)])
+def test_only_another_unit_draws_the_warning_on_units(owners, weights_g, is_warned):
+    ada, bob, cleo = owners
+    name = f"fruit{weights_g[0]}"
+    classes = ("grape", "cherry") if is_warned else ("melon", "pumpkin")
+
+    def write(owner, labels, weights):
+        noise = np.random.default_rng(len(owner.name)).normal(1, 0.1, (2, 80))
+        table = {"weight": np.tile(weights, 40) * noise[0], "sugar": noise[1], name: labels * 40}
+        return ["--data", str(owner.write(f"{name}.csv", table)), "--yes"]
+
+    listed = [f"--class={label}" for label in classes]
+    options = ["--target", name, "--model", "logistic", "--updates", "immediate", *listed]
+    ada.type("task", "new", name, *options, *write(ada, ("grape", "cherry"), (5, 8)))
+    for owner, rows in ((bob, (classes, weights_g)), (cleo, (("grape", "cherry"), (5, 8)))):
+        owner.until(lambda each=owner: each.find_task(name))
+        owner.type("task", "accept", name, *write(owner, *rows))
+    bob.wait_for_model(name, 3)
+    bob.log_in()
+    bob.sees("Try it", f"article:has(h2:text-is('{name}'))")
+    text = bob.page.locator("article", has_text=name).text_content()
+    assert ("same unit" in text) == is_warned
+
+
+def test_request_asks_for_a_missing_column_in_the_words_of_the_page(owners):
+    ada, bob, _ = owners
+    share_task([ada], "sheds", "--privacy", "open", seed=40)
+    bob.upload(bob.write("barns.csv", make_houses(41).rename(columns={"age": "q7"})))
+    bob.go_to("/sharing")
+    request = bob.page.locator(".request", has_text="join the task sheds")
+    request.get_by_label("age is").select_option(index=0)
+    bob.click("Accept", request)
+    bob.sees("Choose your column under “age is”.")
+    assert "chinwag " not in request.inner_text()
+
 
 def predict(owner, task, **values):
     """Return the page's heading for a row, once it is the daemon's answer."""
