@@ -164,8 +164,10 @@ def test_undoing_a_typed_header_leaves_no_raw_option(owner):
     path = owner.write("bare.csv", {})
     make_houses(2).to_csv(path, index=False, header=False)
     owner.upload(path)
+    owner.sees("bare.csv has no header")
     owner.page.get_by_label("Header:").first.fill("area,age,rooms,price")
     owner.page.keyboard.press("Enter")
+    owner.sees("bare.csv", "h1")
     owner.sees("as you said")
     owner.click("Undo")
     owner.until(lambda: "as you said" not in owner.read())
@@ -297,6 +299,18 @@ def test_typed_name_and_purpose_outlive_a_change_of_the_target(owner):
     owner.sees("barn_age (the target)")
     assert owner.page.get_by_label("Name", exact=True).input_value() == "my barns"
     assert owner.page.get_by_label("Purpose").input_value() == "To plan repairs"
+
+
+def test_new_task_waits_for_a_table_whose_reading_ends_without_an_event(owner):
+    owner.upload(owner.write("huts.csv", make_houses(13).add_prefix("hut_")))
+    owner.sees("huts.csv", "h1")
+    reading = owner.get("/data") | {"data": None, "reading": True}
+    owner.page.route("**/api/v1/data", lambda route: route.fulfill(json=reading))
+    owner.log_in()
+    owner.go_to("/new")
+    owner.sees("Your rows are being read.")
+    owner.page.unroute("**/api/v1/data")
+    owner.sees("What you and the others agree to")
 
 
 def test_errors_name_the_field(owner):

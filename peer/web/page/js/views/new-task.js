@@ -24,7 +24,8 @@ export default function newTaskView(kind) {
 	if (kind === "media") return { page: h("div", { class: "new-task" }, renderKinds(kind), title, renderMediaTaskForm()) };
 	if (!state.data) {
 		const link = h("a", { class: "button", href: "#/data" }, "Choose a file");
-		return { page: h("div", { class: "narrow" }, renderKinds(kind), title, h("p", {}, "This device has no table yet."), link) };
+		const reason = state.file.reading ? "Your rows are being read." : (state.file.error ?? "This device has no table yet.");
+		return { page: h("div", { class: "narrow" }, renderKinds(kind), title, h("p", {}, reason), !state.file.reading && link) };
 	}
 	const definitions = getDefinitions(state.data);
 	const derived = definitions.getProfile();
