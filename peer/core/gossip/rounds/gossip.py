@@ -73,6 +73,8 @@ class GossipRounds(Rounds):
         The number of partners that were available for it.
     agreed
         The partners of the `still` exchanges.
+    is_backed_off
+        True if `due` was set after convergence, so that it may be a minute away.
     slowdown
         The shortest period, as a multiple of the configured or usual one. 0 sets no limit.
     """
@@ -88,6 +90,7 @@ class GossipRounds(Rounds):
     partner_now: PeerId | None = None
     company: int = 1
     agreed: set[PeerId | None] = field(default_factory=set)
+    is_backed_off: bool = False
     slowdown: float = 0.0
 
     def slow_down(self, factor: float) -> None:
@@ -96,9 +99,11 @@ class GossipRounds(Rounds):
     def start(self, now: float) -> None:
         self.still = self.failures = 0
         self.agreed.clear()
+        self.is_backed_off = False
         self.due = now + self._usual() * JITTER * self.random.random()
 
     def began(self, now: float) -> None:
+        self.is_backed_off = self.is_settled
         self.due = now + self._period()
 
     def meets(self, partner: PeerId, company: int) -> None:
@@ -108,14 +113,15 @@ class GossipRounds(Rounds):
         self.failures = 0
         is_first = self.exchange_s == 0.0
         self.exchange_s = took_s if is_first else 0.8 * self.exchange_s + 0.2 * took_s
-        was_quiet = self.is_settled
+        # A further partner can end the convergence even before its exchange is counted.
+        was_quiet = self.is_settled or self.is_backed_off
         if is_still:
             self.still += 1
             self.agreed.add(self.partner_now)
         else:
             self.still = 0
             self.agreed.clear()
-        if was_quiet and not is_still:
+        if was_quiet and not self.is_settled:
             self.start(now)
         elif is_first and self.period_s is None:
             # The first exchange provides the first duration estimate.

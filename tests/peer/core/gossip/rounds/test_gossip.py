@@ -112,3 +112,20 @@ def test_partner_choice_is_uniform_and_order_independent() -> None:
     assert drawn == [other.partner(peers[::-1]) for _ in range(2000)]
     assert all(330 < count < 470 for count in Counter(drawn).values())
     assert rounds().partner([]) is None
+
+
+@pytest.mark.parametrize(
+    ("n_partners", "is_still", "is_prompt"), [(1, True, False), (2, True, True), (2, False, True)]
+)
+def test_further_partner_ends_the_long_pause_of_a_converged_peer(
+    n_partners: int, is_still: bool, is_prompt: bool
+) -> None:
+    partner = PeerId(bytes(32))
+    calm = rounds()
+    for _ in range(20):
+        calm.meets(partner, 1)
+        calm.committed(0.01, True, 0.0)
+    calm.began(0.0)
+    calm.meets(partner, n_partners)
+    calm.committed(0.01, is_still, 0.0)
+    assert (calm.due < 1.0) == is_prompt
