@@ -82,6 +82,8 @@ KNOWN_SEQUENCES = (
     ("wide-weights", 0, "sleep delete-rows add-rows"),
     ("weights", 0, "pin leave"),
     ("weights", 0, "add-bad-batch delete-rows"),
+    ("trained-targets", 6, "sleep restart add-rows wake"),
+    ("wide-weights", 6, "sleep add-bad-batch"),
 )
 """Sequences that once cost a model, in which a statement was untrue, or that end a pin or hold."""
 

@@ -9,6 +9,7 @@ sends and logs nothing itself; it returns actions to the node.
 from __future__ import annotations
 
 import math
+from functools import cached_property
 from random import Random
 from typing import Any, Final
 
@@ -575,6 +576,8 @@ class Participation:
             return True
         if self.score_jobs.needs_epoch and not self.statistics.stored:
             return True
+        if self.gossip_weights is not None and self.gossip_weights.sleepers.needs_epoch:
+            return True
         return self.statistics.needs_epoch
 
     def _publish(self, partners: int, now: float) -> list[Action]:
@@ -661,4 +664,11 @@ class Participation:
         """Return the task definition, and whether the owner has accepted or left the task, as JSON
         values.
         """
-        return describe(self.task_id, self.task) | {"decision": self.decision.value}
+        # The caller completes the form.
+        form = dict(self._description["form"])
+        return self._description | {"form": form, "decision": self.decision.value}
+
+    @cached_property
+    def _description(self) -> dict[str, Any]:
+        """The card in words. Each request that names a task, such as a prediction, lists them."""
+        return describe(self.task_id, self.task)

@@ -71,6 +71,10 @@ class Loss(ABC):
     def slope(self, outputs: Floats, target: Floats) -> Floats:
         """Compute the derivative of the loss with respect to the outputs, with shape (n, k)."""
 
+    @abstractmethod
+    def match(self, outputs: Floats) -> Floats:
+        """Return soft targets (n, k) for which the loss has a minimum at these outputs."""
+
     def change(self, old: Arrays, new: Arrays) -> OutputChange:
         """Return how to rescale model outputs and gradients when the target is standardized with
         the `new` statistics instead of the `old`.
@@ -95,6 +99,9 @@ class LogLoss(Loss):
     def slope(self, outputs: Floats, target: Floats) -> Floats:
         return softmax(outputs) - target
 
+    def match(self, outputs: Floats) -> Floats:
+        return softmax(outputs)
+
 
 class HalfSquares(Loss):
     """Half the squared error on the standardized target."""
@@ -111,6 +118,9 @@ class HalfSquares(Loss):
 
     def slope(self, outputs: Floats, target: Floats) -> Floats:
         return outputs - target
+
+    def match(self, outputs: Floats) -> Floats:
+        return outputs
 
     def change(self, old: Arrays, new: Arrays) -> OutputChange:
         (mean, deviation), (new_mean, new_deviation) = target_scale(old), target_scale(new)
@@ -132,7 +142,10 @@ class Poisson(Loss):
         return np.asarray((np.exp(below) * (1.0 + outputs - below) - target * outputs).sum(axis=1))
 
     def slope(self, outputs: Floats, target: Floats) -> Floats:
-        return np.exp(np.minimum(outputs, MAX_POISSON_OUTPUT)) - target
+        return self.match(outputs) - target
+
+    def match(self, outputs: Floats) -> Floats:
+        return np.exp(np.minimum(outputs, MAX_POISSON_OUTPUT))
 
     def change(self, old: Arrays, new: Arrays) -> OutputChange:
         ratio = count_unit(old) / count_unit(new)
@@ -155,6 +168,11 @@ class SquaredHinge(Loss):
 
     def slope(self, outputs: Floats, target: Floats) -> Floats:
         return np.asarray(-target * np.maximum(1.0 - target * outputs, 0.0))
+
+    def match(self, outputs: Floats) -> Floats:
+        # The curvature is the target's square, so an output near the boundary gets no target.
+        is_clear = np.abs(outputs) >= 0.5
+        return np.divide(1.0, outputs, out=np.zeros_like(outputs), where=is_clear)
 
 
 def softmax(logits: Floats) -> Floats:

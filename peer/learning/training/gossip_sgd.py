@@ -117,7 +117,7 @@ def train(
     variate, and return the new weights.
 
     `steps` defaults to the learner's number of steps. `rate_factor` multiplies the learning rates.
-    A `rehearsal` adds as many drawn rows to each batch. It needs the log loss or the squared error.
+    A `rehearsal` adds as many drawn rows to each batch.
     """
     batch_size = BATCH
     if task.is_auto_tuned:

@@ -42,7 +42,7 @@ class Rehearsal(NamedTuple):
     def draw(
         self, task: Task, scaling: Scaling, own: Floats, count: int, seed: int
     ) -> tuple[Floats, Floats]:
-        """Return `count` standardized inputs, and the teacher's probabilities or values for them.
+        """Return `count` standardized inputs, and the teacher's soft targets for them.
 
         `own` holds some of this device's rows, which are standardized with `scaling`.
         """
@@ -50,16 +50,18 @@ class Rehearsal(NamedTuple):
         moments = compute_scaling(task, self.statistics)
         drawn = moments.mean + moments.deviation * _draw_noise(own, count, random)
         inputs = standardize(scaling, drawn)
-        outputs = learner_of(task).outputs(self.teacher, inputs)
+        learner = learner_of(task)
+        outputs = learner.outputs(self.teacher, inputs)
+        targets = learner.loss.match(outputs)
         if not task.is_classification:
-            return inputs, outputs
+            return inputs, targets
         # Resampling gives the classes about the frequencies that they have in the rehearsed rows.
         labels = softmax(outputs)
         counts = np.maximum(self.statistics["counts"], 0.0)
         odds = labels @ (counts / np.maximum(labels.mean(axis=0), MIN_CLASS_SHARE))
         odds += np.finfo(float).tiny
         chosen = random.choice(count, count, p=odds / odds.sum())
-        return inputs[chosen], labels[chosen]
+        return inputs[chosen], targets[chosen]
 
 
 def _draw_noise(own: Floats, count: int, random: np.random.Generator) -> Floats:

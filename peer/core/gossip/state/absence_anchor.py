@@ -1,10 +1,11 @@
-"""The models that keep what absent contributors have taught a neural network (SPEC 7.9.6).
+"""The models that keep what absent contributors have taught (SPEC 7.9.6).
 
 The control variates stand in for an absent device with its last gradient. That approximates its
-loss by a linear function, which has no minimum, and a network follows it to a useless model. An
-anchor, the model from the start of the absence, supplies the missing curvature in two ways. Each
-local update ends with a weak pull towards it. If the task stores statistics, it also labels rows
-that are drawn from those of the absent device. Linear models stay near their optimum without it.
+loss by a linear function, which has no minimum. A network follows it to a useless model, and new
+rows move a linear model freely wherever only the absent device has rows. An anchor, the model from
+the start of the absence, supplies the missing curvature in two ways. Each local update of a network
+ends with a weak pull towards it. It also labels rows that are drawn from the statistics of the
+absent device.
 
 An anchor has learned never to predict a class without rows. The pull leaves the output weights of
 such a class alone, because it would keep the other devices from teaching it.
@@ -109,19 +110,23 @@ class AbsenceAnchors:
         return weights
 
     def plan_rehearsal(
-        self, stored: Mapping[PeerId, Arrays], scaling: Arrays, random: Random
+        self,
+        stored: Mapping[PeerId, Arrays],
+        n_present_rows: float,
+        scaling: Arrays,
+        random: Random,
     ) -> Rehearsal | None:
-        """Return the rehearsal for one local update, given the `stored` statistics of the run's
-        contributors. One absent device stands for all, and is chosen in proportion to its rows.
+        """Return the rehearsal for one local update, given the `stored` statistics of the absent
+        devices. One absent device stands for all, and is chosen in proportion to its rows.
         """
         rows = {peer: float(statistics["rows"]) for peer, statistics in stored.items()}
         absent = sorted(peer for peer in self.devices if rows.get(peer, 0.0) > 0.0)
         if not absent:
             return None
-        absent_rows = [rows.pop(peer) for peer in absent]
+        absent_rows = [rows[peer] for peer in absent]
         [chosen] = random.choices(absent, absent_rows)
         teacher = next(each.weights for each in self._convert(scaling) if chosen in each.devices)
-        weight = REHEARSAL_FACTOR * sum(absent_rows) / max(sum(rows.values()), 1.0)
+        weight = REHEARSAL_FACTOR * sum(absent_rows) / max(n_present_rows, 1.0)
         return Rehearsal(teacher, stored[chosen], min(weight, MAX_REHEARSAL_WEIGHT))
 
     def _convert(self, scaling: Arrays) -> list[Anchor]:

@@ -10,14 +10,15 @@ from protocol.tensors import Arrays
 
 from ....learning.models import learner_of
 from ....learning.training.rehearsal import Rehearsal
-from ...persisted_records import HoldState
+from ...persisted_records import HoldState, KeepResult
 from .absence_anchor import ANCHOR_STORAGE_NAME, AbsenceAnchors
+from .absent_statistics import AbsentStatistics
 from .data_changes import DataChanges
 from .run_state import RunState
 from .training_pace import STALE_SHARE
 
 MIN_ANCHORED_EXCHANGES: Final = 80
-"""Exchanges before which a network is not held in place for absent devices, because it has not
+"""Exchanges before which a model is not held in place for absent devices, because it has not
 learned enough from those that are present.
 """
 
@@ -29,6 +30,7 @@ class Sleepers:
         self._state = state
         self._changes = changes
         self._anchors = AbsenceAnchors(state.context)
+        self._statistics = AbsentStatistics(state.context)
         self.absent: frozenset[PeerId] = frozenset()
         """The devices that are switched off or out of reach."""
 
@@ -38,10 +40,25 @@ class Sleepers:
         if saved is not None:
             self._anchors.restore(saved, self._state.run.number)
             self._anchors.keep_only(self._state.run.contributors)
+        self._statistics.restore()
         self.absent = self._anchors.devices
 
     def note_absent(self, devices: Iterable[PeerId]) -> None:
         self.absent = frozenset(devices)
+
+    def observe(self, result: KeepResult) -> None:
+        """Derive the statistics of absent contributors from a converged result, if needed."""
+        statistics = self._state.statistics
+        if statistics.stored or result is self._statistics.latest:
+            return
+        contributors = self._state.run.contributors
+        included = {peer for peer in contributors if not statistics.devices.lacks(peer)}
+        self._statistics.observe(result, included, len(included & self.absent))
+
+    @property
+    def needs_epoch(self) -> bool:
+        """True if a rehearsal awaits an average without the absent devices."""
+        return self._statistics.needs_epoch and not self._state.statistics.stored
 
     @property
     def lacks_contributor(self) -> bool:
@@ -71,7 +88,7 @@ class Sleepers:
         absent = self.absent.intersection(state.run.contributors)
         self._anchors.keep_only(absent - self._changes.devices)
         self._changes.devices.clear()
-        if learner_of(state.task).has_hidden and state.age >= MIN_ANCHORED_EXCHANGES:
+        if state.age >= MIN_ANCHORED_EXCHANGES:
             self._anchors.add(absent, state.replica.average, state.scaling.arrays)
 
     def plan_rehearsal(self) -> Rehearsal | None:
@@ -82,23 +99,36 @@ class Sleepers:
         stored = {
             peer: own for peer, own in state.statistics.stored.items() if peer in contributors
         }
-        return self._anchors.plan_rehearsal(stored, state.scaling.arrays, state.random)
+        anchored = self._anchors.devices
+        if stored:
+            n_present = sum(
+                float(own["rows"]) for peer, own in stored.items() if peer not in anchored
+            )
+        else:
+            n_present = self._statistics.n_present_rows
+        known = stored or self._statistics.by_device
+        return self._anchors.plan_rehearsal(known, n_present, state.scaling.arrays, state.random)
 
     def pull(self, weights: Arrays, strength: float) -> Arrays:
         """Return the `weights` of a local update after one step towards each anchor."""
         state = self._state
         assert state.scaling is not None
+        if not learner_of(state.task).has_hidden:
+            return weights  # A convex loss needs only the rehearsal, which hinders new rows less.
         n_contributors = len(state.run.contributors)
         return self._anchors.pull(weights, state.scaling.arrays, n_contributors, strength)
 
     def release_anchors(self) -> None:
         """Delete the anchors, which hold the rows of all contributors to a run that has ended."""
         self._anchors.keep_only(())
+        self._statistics.release()
 
     def erase(self) -> None:
         """Forget the anchors without a record, because the task's stored state is deleted."""
         self._anchors = AbsenceAnchors(self._state.context)
+        self._statistics = AbsentStatistics(self._state.context)
 
     def take_records(self) -> list[HoldState]:
-        """Return the record to persist, if the anchors have changed since the last call."""
-        return self._anchors.take_records(self._state.run.number)
+        """Return the records of what has changed since the last call."""
+        anchors = self._anchors.take_records(self._state.run.number)
+        return [*anchors, *self._statistics.take_records()]

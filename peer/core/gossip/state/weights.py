@@ -151,6 +151,7 @@ class WeightsPart(Part):
         statistics.rounds.slow_down(rule.choose_slowdown())
         records: list[Record] = []
         if statistics.result is not None and statistics.result.facts["is_settled"]:
+            self.sleepers.observe(statistics.result)
             converged = Scaling.of(statistics.result)
             if rule.takes_scaling(converged):
                 records += self.adopt_scaling(converged, now)

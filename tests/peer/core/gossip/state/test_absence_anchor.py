@@ -116,7 +116,7 @@ def test_steps_grow_as_the_rate_decays_unless_a_device_is_absent(age, n_absent, 
 
 
 @pytest.mark.parametrize("settings", [{"model": "logistic"}, {"age": 10}])
-def test_linear_and_young_models_move_freely(settings):
+def test_linear_and_young_models_are_not_pulled(settings):
     assert measure_travel(make_parts(**settings)) == pytest.approx(UPDATES)
 
 
