@@ -437,7 +437,16 @@ class LedgerCoordinator(Extension):
 
     @property
     def wanted(self) -> Collection[PeerId]:
-        return self._wanted
+        """The devices that a plan needs, and those whose offers it lacks.
+
+        Beyond `TARGET_LINKS`, nothing else would connect all devices that fit one sum.
+        """
+        wanted = set(self._wanted)
+        for scope, state in self.state.scopes.items():
+            partners = self.context.view.partners(scope)
+            if state.status in ACTIVE and len(partners) < state.terms.max_members:
+                wanted |= {partner.peer for partner in partners} - self.state.offers[scope].keys()
+        return wanted
 
     # Planning
 
