@@ -237,7 +237,7 @@ class _Booster:
         that have enough rows to be split again.
         """
         parent = tree.leaves[candidate.node]
-        (g, h, counts) = (array.tolist() for array in self._packing.unpack(candidate.sums))
+        g, h, counts = candidate.sums
         # Other trees correct the parent's own error in the same round, so only a root applies its
         # full Newton step.
         if parent.slot == ROOT:
@@ -251,8 +251,8 @@ class _Booster:
         right_value = start + self._compute_step(g[1], h[1])
         left = _Leaf(2 * len(self._splits), left_value, parent.rows.compress(~is_right))
         right = _Leaf(2 * len(self._splits) + 1, right_value, parent.rows.compress(is_right))
-        for child in (left, right):
-            self.margins[tree.output][child.rows] += child.value - parent.value
+        changes = np.where(is_right, right_value - parent.value, left_value - parent.value)
+        self.margins[tree.output][parent.rows] += changes
         unit = self._objective.scale / ONE
         if self._binned.is_categorical[candidate.feature]:
             codes = pack_codes(candidate.goes_right)

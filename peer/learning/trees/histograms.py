@@ -35,8 +35,8 @@ The upper limit keeps a device's traffic under 20 MB when all columns are contin
 class Candidate(NamedTuple):
     """The best split found for one tree node.
 
-    `goes_right` marks the feature bins sent to the right child, and `sums` holds each child's
-    bit-packed gradient sum, Hessian sum and row count.
+    `goes_right` marks the feature bins sent to the right child, and `sums` holds the gradient
+    sums, the Hessian sums and the row counts of the two children.
     """
 
     node: int
@@ -45,7 +45,7 @@ class Candidate(NamedTuple):
     is_missing_right: bool
     gain: float
     goes_right: NDArray[np.bool_]
-    sums: Ints
+    sums: tuple[list[float], list[float], list[int]]
 
 
 def draw_uniform(label: str, count: int) -> NDArray[np.float64]:
@@ -130,6 +130,9 @@ class HistogramLayout:
         )
         gains[np.minimum(left_n, n - left_n) < min_leaf] = 0.0
         best, top = gains.argmax(axis=1).tolist(), gains.max(axis=1)
+        chosen = left[:, np.arange(len(best)), best][..., None]
+        children = np.concatenate([chosen, parent - chosen], axis=2)
+        child_g, child_h, child_n = (array.tolist() for array in packing.unpack(children))
         for node in (
             (-top)
             .argsort(kind="stable")[: min(SPLITS_PER_LEVEL, np.count_nonzero(top > 0.0))]
@@ -142,13 +145,13 @@ class HistogramLayout:
             thresholds = self._binned.thresholds[feature]
             goes_right[order[node, first : cut + 1] - first] = False
             # Without evidence, missing values follow the majority.
-            is_missing_right = bool(2 * left_n[node, choice] < n[node, 0])
+            is_missing_right = child_n[node][0] < child_n[node][1]
             if self._binned.has_missing[feature]:
                 goes_right[-1] = is_missing_right = choice < cells
             threshold = (
                 float(thresholds[cut - first]) if cut - first < len(thresholds) else NO_THRESHOLD
             )
-            sums = np.array([left[:, node, choice], parent[:, node, 0] - left[:, node, choice]]).T
+            sums = child_g[node], child_h[node], child_n[node]
             yield Candidate(
                 node, feature, threshold, is_missing_right, float(top[node]), goes_right, sums
             )
