@@ -39,7 +39,7 @@ from peer.drafting.options import TaskOptions, UpdatePolicy
 from peer.drafting.rules import apply_rules
 from peer.home.config import DEFAULT_HOLDOUT
 from peer.learning.encoded_dataset import Rows
-from peer.learning.models import fit
+from peer.learning.models import fit, learner_of
 from peer.learning.models.base import CohortInfo
 from peer.learning.multi_model_tasks.device_partition import DevicePartition
 from peer.learning.multi_model_tasks.multi_target import admit_targets, select_target
@@ -53,7 +53,9 @@ from protocol.cards.tasks import Task, Thresholds
 from protocol.cards.tree_settings import ALTERNATIVES
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.secagg.cohort import MAX_COHORT_SIZE
+from protocol.secagg.masking import hash_arrays
 from scenarios.datasets import concatenate_rows
+from scenarios.sim.host import SimulatedHost
 from scenarios.sim.inputs_and_results import PeerPlan, World
 from scenarios.sim.scoring import Scorer
 from scenarios.sim.simulator import Simulation, make_member_identity
@@ -101,6 +103,9 @@ LOSS_TOLERANCE: Final = 0.002
 """The relative change of a classifier's log loss over those samples. Accuracy is also level while a
 model still predicts only the majority class.
 """
+
+CONVEX_LOSS_TOLERANCE: Final = 0.005
+"""The same for a linear classifier. Its loss has no plateau, so the score need not be level too."""
 
 SAMPLE_EVERY_EXCHANGES: Final = 4
 """Exchanges between points of the learning curve of a user-supplied model."""
@@ -190,8 +195,8 @@ class LocalNetwork:
         *,
         is_partial: bool,
     ) -> TrainingResult:
-        """Simulate until all peers meet the criteria or `timeout_s` virtual seconds pass. Return
-        the first peer's model and traffic.
+        """Simulate until all peers meet the criteria. Return the first peer's model and traffic.
+        Raises NetworkUnavailable if that takes more than `timeout_s` virtual seconds.
 
         Each point of the learning curve scores every peer's model on all rows, most of which that
         peer has not seen.
@@ -257,14 +262,16 @@ class LocalNetwork:
             seconds=criteria.timeout_s, sample_every_s=SAMPLE_EVERY_S, period_s=PERIOD_S,
         )  # fmt: skip
         run = _FitSimulation(world, self.seed, on_progress, criteria.exchanges)
-        warning = None
         try:
             run.play()
-            if not run.is_finished:
-                warning = f"The simulated peers were not done after {criteria.timeout_s:g} virtual seconds; the model may be incomplete."
         except KeyboardInterrupt:
-            warning = "Interrupted: using the simulated peers' current model."
-        return run.build_result(warning)
+            return run.build_result("Interrupted: using the simulated peers' current model.")
+        if not run.is_finished:
+            raise NetworkUnavailable(
+                f"The simulated peers were not done after {criteria.timeout_s:g} virtual seconds. "
+                + run.describe_obstacle()
+            )
+        return run.build_result(None)
 
     def train_custom(
         self,
@@ -444,7 +451,7 @@ for _network in (LocalNetwork, SiteNetwork):
 class _FitSimulation(Simulation):
     """A simulation that reports progress and stops once every peer meets the stopping criteria.
 
-    It checks no invariant and trains no local baseline, because `fit` returns neither.
+    It checks no invariant and scores only its learning curve, because `fit` returns nothing else.
     """
 
     def __init__(
@@ -455,8 +462,11 @@ class _FitSimulation(Simulation):
         self.is_finished = False
         self.history: list[HistoryPoint] = []
         self._losses: list[float] = []
+        self._scores: dict[tuple[bytes, int], float | None] = {}
         for host in self.hosts:
-            host.trainer.reports_baseline = False
+            host.trainer.reports_scores = False
+            # Otherwise a peer plans a secure sum again for each statement of each other peer.
+            host.has_instant_events = not self.task.has_private_sums
 
     def build_result(self, warning: str | None) -> TrainingResult:
         """Build the training result of the first peer. Raises NetworkUnavailable if it has no
@@ -478,6 +488,15 @@ class _FitSimulation(Simulation):
             warning=warning,
         )
 
+    def describe_obstacle(self) -> str:
+        """Return the reason for which a peer is blocked, or else advise a longer wait."""
+        for host in self.hosts:
+            assert host.node is not None
+            for status in host.node.status(host.now())["tasks"]:
+                if status["blocked"]:
+                    return f"The task is blocked on {host.config.name}: {status['why']}."
+        return "Increase timeout_s."
+
     def _is_over(self) -> bool:
         return self.is_finished
 
@@ -490,7 +509,7 @@ class _FitSimulation(Simulation):
                 if status["blocked"] and status["blocked"]["cause"] == "budget":
                     raise ValueError(status["why"])
         now = self.queue.now
-        latest = [self._measure(host)[0] for host in self.hosts]
+        latest = [self._score(host) for host in self.hosts]
         scores = [score for score in latest if score is not None]
         point = HistoryPoint(seconds=now, exchanges=self.exchanges[0], score=latest[0])
         if scores:
@@ -507,6 +526,19 @@ class _FitSimulation(Simulation):
         for host in unfinished:
             host.keep_training(self.task_id)  # The caller may want more than convergence needs.
 
+    def _score(self, host: SimulatedHost) -> float | None:
+        """Return the score of a peer's model. After a secure sum, all peers have the same one."""
+        published = self.get_published_model(host)
+        if published is None:
+            return None
+        statistics, weights = published
+        # The cluster that serves a peer depends on its own rows.
+        rows = host.trainer.rows if self.task.has_submodels else host.trainer.test
+        key = hash_arrays(statistics) + hash_arrays(weights), id(rows)
+        if key not in self._scores:
+            self._scores[key] = host.trainer.sample(statistics, weights, self.queue.now)
+        return self._scores[key]
+
     def _has_converged(self) -> bool:
         """Return True if gossiped weights agree and no longer improve, unless the caller has asked
         for a number of exchanges.
@@ -518,9 +550,11 @@ class _FitSimulation(Simulation):
             return False
         means = [point["mean"] for point in points]
         is_level = max(means) - min(means) < LEVEL_TOLERANCE
-        losses = self._losses[-LEVEL_SAMPLES:]
-        if losses and max(losses) > (1.0 + LOSS_TOLERANCE) * min(losses):
-            return False
+        if losses := self._losses[-LEVEL_SAMPLES:]:
+            if learner_of(self.task).has_hidden:
+                is_level &= max(losses) <= (1.0 + LOSS_TOLERANCE) * min(losses)
+            else:
+                is_level = max(losses) <= (1.0 + CONVEX_LOSS_TOLERANCE) * min(losses)
         return is_level and points[-1]["mean"] - points[-1]["worst"] < AGREEMENT_TOLERANCE
 
     def _record_loss(self) -> None:

@@ -106,6 +106,8 @@ class SimulatedHost:
         self.disk = Disk()
         self.node: Node | None = None
         self.cpu = self.usual_cpu = cpu
+        self.has_instant_events = True
+        """False if events take time even on a laptop. The core then gets reads in batches."""
         self.boots = 0
         self.is_silent = False
         """True if the machine is powered off, so that connection attempts time out instead of being
@@ -276,7 +278,7 @@ class SimulatedHost:
                 self.context.network.close(action.link, self.number)
             elif isinstance(action, ev.ToStreamEnd):
                 self.context.network.to_stream_end(self, action.message)
-        if self.cpu < 1.0:
+        if self.cpu < 1.0 or not self.has_instant_events:
             self.context.queue.after(EVENT_S / self.cpu, self._finish_event, (boots,))
         else:
             self._finish_event(boots)

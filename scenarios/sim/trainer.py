@@ -72,8 +72,8 @@ class SimulatedTrainer:
         """Every version of the rows that was opened. A snapshot's source is an index into this
         list.
         """
-        self.reports_baseline = True
-        """False if nobody reads the score of the local model, which then need not be trained."""
+        self.reports_scores = True
+        """False if nobody reads the scores that the core is told, which are then not computed."""
         self._statistics: tuple[Task, Rows, Arrays] | None = None
         self._variants: ModelVariants | None = None
         self._every_s = score_every_s
@@ -97,8 +97,8 @@ class SimulatedTrainer:
             case LoadRows() | LoadLegacyRows():
                 return self._open(request, dataset)
             case ComputeStatistics():
-                statistics = compute_statistics(self.task, self.rows, arrays)
-                return request.answer(JobDone(), self.distort(statistics, None))
+                computed = compute_statistics(self.task, self.rows, arrays)
+                return request.answer(JobDone(), self.distort(computed, None))
             case TrainSecurely():
                 return self._train_securely(request, job)
             case UpdateWeights():
@@ -108,7 +108,8 @@ class SimulatedTrainer:
                 return request.answer(JobDone(), outputs)
             case ScoreModel():
                 weights = select_prefixed("weights/", arrays)
-                score = self.score(select_prefixed("statistics/", arrays), weights, now)
+                statistics = select_prefixed("statistics/", arrays)
+                score = self.score(statistics, weights, now) if self.reports_scores else None
                 evaluation: Arrays = {}
                 if job.is_evaluated:
                     # The simulator needs none of the other scoring output.
@@ -237,7 +238,7 @@ class SimulatedTrainer:
         return self._alone[1]
 
     def _open(self, request: Train, rows: TaskDataset) -> Trained:
-        alone = self.score_local_baseline() if self.reports_baseline else None
+        alone = self.score_local_baseline() if self.reports_scores else None
         statistics = self.get_statistics(rows.task, rows.train)
         arrays = rows.initial_arrays(statistics, with_fingerprints=self.fingerprints_every_task)
         shared = drop_row_fingerprints(arrays)

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import pytest
 from sklearn.base import clone
-from sklearn.datasets import load_diabetes, load_digits, load_iris
+from sklearn.datasets import load_diabetes, load_digits, load_iris, make_classification
 from sklearn.linear_model import SGDClassifier, SGDRegressor
 from sklearn.metrics import roc_auc_score
 from sklearn.model_selection import cross_validate
@@ -159,12 +159,29 @@ def test_fit_goes_on_while_only_the_majority_class_is_predicted() -> None:
 
 
 @pytest.mark.slow
-def test_timeout_warns(rows: Any) -> None:
-    with pytest.warns(NetworkWarning, match="not done after 0.5 virtual seconds"):
-        fitted_model = GossipClassifier("lda", timeout_s=0.5, network=Network.local(8)).fit(*rows)
-    assert fitted_model.score(*rows) > 0.5
-    with pytest.raises(NetworkUnavailable, match="before they had a model"):
-        GossipClassifier("logistic", timeout_s=0.1, network=Network.local(8)).fit(*rows)
+@pytest.mark.parametrize(("model", "timeout_s"), [("lda", 0.5), ("logistic", 0.1)])
+def test_timeout_returns_no_partial_model(rows: Any, model: str, timeout_s: float) -> None:
+    with pytest.raises(NetworkUnavailable, match=r"not done after .* Increase timeout_s"):
+        GossipClassifier(model, timeout_s=timeout_s, network=Network.local(8)).fit(*rows)
+
+
+@pytest.mark.slow
+def test_secure_sum_holds_more_peers_than_connect_by_themselves() -> None:
+    X = np.random.default_rng(0).normal(size=(640, 2))
+    y = X[:, 0] > 0.0
+    network = Network.local(32, updates="immediate")
+    model = GossipClassifier("lda", timeout_s=10.0, network=network).fit(X, y)
+    pooled = GossipClassifier("lda").fit(X, y)
+    np.testing.assert_allclose(model.predict_proba(X), pooled.predict_proba(X), atol=1e-6)
+
+
+@pytest.mark.slow
+def test_linear_classifier_stops_once_its_loss_is_level() -> None:
+    X, y = make_classification(1000, 6, flip_y=0.1, random_state=0)
+    early = GossipClassifier("logistic", network=Network.local(4)).fit(X, y)
+    late = GossipClassifier("logistic", exchanges=80, network=Network.local(4)).fit(X, y)
+    assert early.n_exchanges_ < 0.7 * late.n_exchanges_
+    assert early.score(X, y) > late.score(X, y) - 0.003
 
 
 @pytest.mark.slow
