@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
+from pathlib import Path
 from typing import Any, Final, cast
 
 import msgspec
@@ -25,6 +26,7 @@ from ..learning.export.formats import CARD, build_model, list_arrays
 from ..learning.fitted_models import Model
 from ..learning.input_limits import InputLimits, find_input_limits
 from ..learning.stats.sufficient_statistics import Floats
+from ..tabular.io.source_spec import FileStamp, stat_source
 from .requests import REPORT_KEY
 
 CONTENTS: Final = "chinwag.contents"
@@ -134,8 +136,19 @@ def store_served_model(
 
 def read_served_model(file: ServedFile, task: Task) -> ServedModel | None:
     """Return the stored model of a task, or None if it is missing or damaged."""
-    found = file.read()
-    return None if found is None else _decode(task, found[1])
+    try:
+        return _read_version(file.path.parents[1], file.task, stat_source(file.path), task)
+    except FileNotFoundError:
+        return None
+
+
+@lru_cache(maxsize=2)
+def _read_version(home: Path, task_id: bytes, stamp: FileStamp | None, task: Task) -> ServedModel:
+    """Read a file once for each `stamp`, because verifying its trees takes a millisecond."""
+    found = ServedFile(home, task_id).read()
+    if found is None:
+        raise FileNotFoundError  # The failure may pass, so it must not be cached.
+    return _decode(task, found[1])
 
 
 def _encode(served: ServedModel, index: ServedIndex, report: Mapping[str, Any] | None) -> bytes:
@@ -182,7 +195,6 @@ def _encode(served: ServedModel, index: ServedIndex, report: Mapping[str, Any] |
     return save(arrays, metadata)
 
 
-@lru_cache(maxsize=2)
 def _decode(task: Task, content: bytes) -> ServedModel:
     arrays = load(content)
     contents = msgspec.json.decode(read_metadata(content)[CONTENTS], type=_Contents)
