@@ -10,12 +10,14 @@ from ..core.events import ExtensionCommand, LeaveTask, TaskId
 from ..core.release_rule.coordinator import DELETE_UNUSED_COPIES, LedgerCoordinator
 from ..core.studies.coordinator import Studies
 from ..home.datasets import FRAMES_FOLDER, is_feed_table, is_frame
+from ..home.model_checkpoints import locate_checkpoint
 from ..tabular.io.source_spec import Source
 from ..text.errors import ControlError, Exit
 from .commands import submit_command
 
 if TYPE_CHECKING:
     from ..daemon.process_lifecycle import Daemon
+    from ..daemon.work_history import Work
 
 
 async def leave_task(
@@ -23,7 +25,7 @@ async def leave_task(
 ) -> list[str]:
     """Leave a task. With `erase`, also delete its state and the rows that `fit` has stored for it.
 
-    Return notes on the rows that stay because other work reads them. Raises ControlError.
+    Return notes on the rows that stay for other work, or in namesakes. Raises ControlError.
     """
     await submit_command(daemon, LeaveTask(task, erase, at_once))
     daemon.history.note_refusal(task)
@@ -38,7 +40,7 @@ async def leave_task(
     folder = daemon.home.path / FRAMES_FOLDER
     sources = {str(folder / f"{each[:16]}.csv") for each in work.ids}
     sources.add(daemon.sources.table(task, work.name).source or "")
-    notes = []
+    notes = _describe_namesakes(daemon, work)
     for source in sorted(sources):
         if not is_frame(daemon.home.path, source) or not Path(source).exists():
             continue
@@ -103,6 +105,26 @@ async def _delete_feed(daemon: Daemon, table: Path) -> None:
     feed.deactivate()
     await daemon.synchronize_feeds()
     await asyncio.to_thread(feed.delete_folder)
+
+
+def _describe_namesakes(daemon: Daemon, erased: Work) -> list[str]:
+    """Return a note on each other task of the same name that still has a model on this device."""
+    notes = []
+    for work in daemon.history.list_work():
+        is_namesake = work.kind == "task" and work.name == erased.name and work.id != erased.id
+        if is_namesake and any(_has_model(daemon, bytes.fromhex(each)) for each in work.ids):
+            notes.append(
+                f"Another task named {work.name} keeps its model and its copies of your rows here. "
+                f"To delete them: chinwag leave {work.id.hex()[:8]} --erase"
+            )
+    return notes
+
+
+def _has_model(daemon: Daemon, task: bytes) -> bool:
+    participation = daemon.node.participations.get(TaskId(task))
+    if participation is None:
+        return locate_checkpoint(daemon.home.path, task, "latest").exists()
+    return participation.statistics.result is not None
 
 
 def _list_readers(daemon: Daemon, source: str) -> list[str]:

@@ -593,6 +593,24 @@ def test_name_of_an_erased_task_does_not_lead_to_its_closed_namesake(sites):
     assert find_model() != closed
 
 
+def test_erasure_names_the_closed_namesakes_that_keep_rows(sites):
+    ids = []
+    for is_accepted in (True, False, True):
+        create(sites, "risk")
+        if is_accepted:
+            sites.owner.type("task", "accept", "risk", "--yes")
+        sites.network.run(SETTLE_S)
+        tasks = sites.owner.read("task", "list")["tasks"]
+        ids += [task["id"][:8] for task in tasks if task["id"][:8] not in ids]
+        sites.author.type("task", "close", "risk", "--yes")
+        sites.network.run(SETTLE_S)
+    first, _, last = ids
+    output = sites.owner.type("leave", last, "--erase", "--yes")
+    [advice] = re.findall(r"To delete them: chinwag .*(leave .*)", output)
+    assert advice == f"leave {first} --erase"
+    assert "Another task" not in sites.owner.type(*advice.split(), "--yes")
+
+
 def test_grants_tell_a_closed_task_from_its_namesake(sites):
     create_custom_task(sites)
     sites.owner.type("task", "accept", "own", "--yes")
