@@ -3,12 +3,14 @@
     python -m benchmarks.waiting_times fits|first|latency
 
 The tables are generated, with twelve numeric columns and two classes. Each figure is from a single
-run, and `benchmarks.compare` repeats it beside an earlier release. Daemons need the virtual LAN.
+run, and `benchmarks.compare` repeats it beside an earlier release. Daemons need the virtual LAN,
+and `latency` needs Mosquitto.
 """
 
 from __future__ import annotations
 
 import json
+import subprocess
 import sys
 import tempfile
 import time
@@ -25,6 +27,8 @@ from sklearn.linear_model import LogisticRegression
 import chinwag
 from scenarios.testbed.devices import until
 
+from .prediction_client import INTERFACES, TOPIC
+from .size.host_meter import HostMeter
 from .size.tables import PATIENCE_S, TREES, Owner, create_owners, train_first_model
 from .table import Row, print_table
 
@@ -32,22 +36,6 @@ ROOT: Final = Path(__file__).parents[1]
 
 SIMULATIONS: Final = ((2000, 8), (20_000, 8), (2000, 32))
 """The numbers of rows and of peers."""
-
-CLIENT: Final = """
-import json, sys, time
-from pathlib import Path
-from peer.local_api.api_client import Control
-
-control = Control.of(Path(sys.argv[1]))
-times = []
-for _ in range(300):
-    began = time.perf_counter()
-    control.post("/predict/late", {"values": json.loads(sys.argv[2])}, timeout_s=600)
-    times.append(time.perf_counter() - began)
-    time.sleep(0.03)
-print(json.dumps(times))
-"""
-"""A script that prints the seconds of 300 predictions by REST."""
 
 
 def make_table(n_rows: int) -> pd.DataFrame:
@@ -103,28 +91,49 @@ def measure_first_prediction(folder: Path) -> list[Row]:
 
 
 def measure_latency(folder: Path) -> list[Row]:
-    """Time predictions of a small task, and again while a network trains on 200,000 rows."""
-    small, large = write_tables(folder, [2000, 200_000])
-    with create_owners(ROOT) as [owner, *_]:
-        owner.run("setup", "--data", small, "--yes")
-        owner.run("task", "new", "late", "--target", "late", "--yes")
-        until(lambda: owner.read_task().get("alone"), owner.read_task, 300, 1.0)
-        time_predictions(owner, "warming up")
-        idle = time_predictions(owner, "idle")
-        words = ["task", "new", "net", "--data", large, "--target", "late", "--yes"]
-        command = [sys.executable, "-m", "chinwag", "--home", owner.home, "--quiet", *words]
-        with owner.host.popen([*map(str, command), "--model", "mlp-classifier"], cwd=ROOT):
-            until(lambda: '"net"' in owner.run("task", "list", "--json"), owner.read_task, 300, 0.2)
-            return [idle, time_predictions(owner, "beside training")]
+    """Time predictions of a default task, and again while a network trains on 200,000 rows."""
+    rows = []
+    for n_rows in (2000, 20_000):
+        table, large = write_tables(folder, [n_rows, 200_000])
+        with create_owners(ROOT) as [owner, *_]:
+            owner.host.popen(["/usr/sbin/mosquitto"], stderr=subprocess.DEVNULL)
+            owner.run("setup", "--data", table, "--yes")
+            owner.run("task", "new", "late", "--target", "late", "--yes")
+            owner.run("relay", "use", "mqtt://127.0.0.1")
+            until(lambda: owner.read_task().get("alone"), owner.read_task, 300, 1.0)
+            owner.run("publish", "late", "--topic", TOPIC, "--listen")
+            meter = HostMeter(owner.host)
+            meter.wait_for_rest()
+            meter.stop()
+            time_predictions(owner, "warming up", "REST")
+            for interface in INTERFACES:
+                rows += time_predictions(owner, f"{n_rows:,} rows, idle", interface)
+            words = ["task", "new", "net", "--data", large, "--target", "late", "--yes"]
+            command = [sys.executable, "-m", "chinwag", "--home", owner.home, "--quiet", *words]
+            with owner.host.popen([*map(str, command), "--model", "mlp-classifier"], cwd=ROOT):
+                until(
+                    lambda: '"net"' in owner.run("task", "list", "--json"),
+                    owner.read_task,
+                    300,
+                    0.2,
+                )
+                rows += time_predictions(owner, f"{n_rows:,} rows, beside training", *INTERFACES)
+    return rows
 
 
-def time_predictions(owner: Owner, name: str) -> Row:
-    values = json.dumps({f"x{number}": 0.5 for number in range(12)})
-    command = [sys.executable, "-c", CLIENT, str(owner.home), values]
+def time_predictions(owner: Owner, name: str, *interfaces: str) -> list[Row]:
+    """Time requests through the `interfaces` in turn. A single one also gets its CPU time."""
+    command = [sys.executable, "-m", "benchmarks.prediction_client", str(owner.home), *interfaces]
     output = owner.host.run(command, timeout=PATIENCE_S, check=True, cwd=ROOT).stdout
-    median, p99, longest = 1000 * np.quantile(json.loads(output), [0.5, 0.99, 1.0])
-    times = f"median {median:.1f} ms, p99 {p99:.1f} ms, longest {longest:.0f} ms"
-    return Row(f"a prediction by REST, {name}", times)
+    measured = json.loads(output)
+    rows = []
+    for interface, seconds in measured["times"].items():
+        median, p99, longest = 1000 * np.quantile(seconds, [0.5, 0.99, 1.0])
+        times = f"median {median:.1f} ms, p99 {p99:.1f} ms, longest {longest:.0f} ms"
+        if len(interfaces) == 1:
+            times += f", CPU {1000 * measured['cpu_s']:.1f} ms"
+        rows.append(Row(f"a prediction by {interface}, {name}", times))
+    return rows
 
 
 BENCHMARKS: Final = {

@@ -3,8 +3,8 @@
     python -m benchmarks.gossip.daily_costs neural|linear
 
 Each device starts with 500 rows of 25 columns. The idle day is extrapolated from `IDLE_S`. For the
-busy day, both devices log a row a minute. An update is measured at the start, in the middle and at
-the end of that day, and is counted as often as pacing allows it. The temporary folder must be on a
+busy day, both devices log a row a minute. Updates are measured at the start, in the middle and at
+the end of that day, and are counted as often as pacing allows. The temporary folder must be on a
 disk, because tmpfs counts no writes.
 """
 
@@ -30,6 +30,9 @@ from ..logger_costs import DAY_MINUTES, PATIENCE_S, Logger
 MODELS: Final = {"neural": ("mlp-regressor", "--auto-tune"), "linear": ("ridge",)}
 N_COLUMNS: Final = 25
 N_ROWS: Final = 500
+
+N_REPEATS: Final = 3
+"""Consecutive updates at each size. Their exchanges, and hence their writes, vary twofold."""
 
 IDLE_S: Final = 240.0
 CALM_S: Final = 30.0
@@ -87,7 +90,10 @@ def measure_updates(devices: Sequence[TableLogger]) -> NDArray[np.float64]:
     for n_rows in sizes:
         if n_rows > N_ROWS:
             measure_growth(devices, n_rows)
-        measured.append(measure_growth(devices, find_next_update(n_rows)))
+        repeats = [
+            measure_growth(devices, find_next_update(devices[0].n_rows)) for _ in range(N_REPEATS)
+        ]
+        measured.append(np.mean(repeats, axis=0))
         report(f"an update of {n_rows} rows", measured[-1])
     reads = [N_ROWS]
     while reads[-1] < sizes[-1]:
