@@ -29,7 +29,7 @@ SERVINGS = [*map(Serving, VARIANTS), Serving("auto", threshold=0.2), Serving("be
 
 def answer(served, query):
     """Round the answer, because the order of an array in memory can change the last bit."""
-    encoded = msgspec.json.encode(answer_query(served, query))
+    encoded = msgspec.json.encode(answer_query(served, query), enc_hook=str.__str__)
     return json.loads(encoded, parse_float=lambda text: f"{float(text):.10g}")
 
 
