@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import io
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import partial
 from itertools import islice, takewhile
 from typing import Final
 
@@ -107,7 +106,7 @@ def _match_records(copy: Table, rows: dict[int, str], others: Sequence[str]) -> 
     if len(shared) < MIN_EQUAL_SHARE * max(len(ours), len(theirs)):
         return frozenset()
     # Idle sensors agree without being copies.
-    n_readings = len({_omit_times(copy, row) for row in shared})
+    n_readings = len(set(map(_make_value_reader(copy), shared)))
     if n_readings < MIN_ROWS or _has_other_events(copy, sorted(ours), sorted(theirs)):
         return frozenset()
     return frozenset(line for line, row in rows.items() if row in shared)
@@ -162,22 +161,27 @@ def _has_other_events(copy: Table, rows: Iterable[str], others: Iterable[str]) -
 
     The files of two rain gauges agree in nearly every row, but not in the hours with rain.
     """
-    omit_times = partial(_omit_times, copy)
+    read_values = _make_value_reader(copy)
     pairs = list(zip(rows, others, strict=False))
-    [(idle, n_idle)] = Counter(omit_times(row) for row, _ in pairs).most_common(1)
+    [(idle, n_idle)] = Counter(read_values(row) for row, _ in pairs).most_common(1)
     if 2 * n_idle <= len(pairs):
         return False
-    events = {row for row, _ in pairs if omit_times(row) != idle}
-    other_events = {row for _, row in pairs if omit_times(row) != idle}
+    events = {row for row, _ in pairs if read_values(row) != idle}
+    other_events = {row for _, row in pairs if read_values(row) != idle}
     n_events = max(len(events), len(other_events))
     return len(events & other_events) < MIN_EQUAL_SHARE * n_events - 1
 
 
-def _omit_times(table: Table, row: str) -> tuple[str, ...]:
+def _make_value_reader(table: Table) -> Callable[[str], tuple[str, ...]]:
+    """Return a function that gives the cells of a row, apart from its times and identifiers."""
     assert table.dialect is not None
-    kinds = table.dialect.pattern.kinds if table.dialect.pattern else ()
-    cells = zip(row.split(table.dialect.separator), kinds, strict=False)
-    return tuple(cell for cell, kind in cells if kind != CellKind.TIME)
+    separator = table.dialect.separator
+    keys = _list_key_places(table)
+
+    def read_values(row: str) -> tuple[str, ...]:
+        return tuple(cell for place, cell in enumerate(row.split(separator)) if place not in keys)
+
+    return read_values
 
 
 def _has_times(table: Table) -> bool:

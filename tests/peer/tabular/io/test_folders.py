@@ -179,6 +179,18 @@ def test_wards_with_the_same_days_and_few_values_are_all_read(tmp_path, per_day)
     assert read(tmp_path)[0] == 2 * len(days)
 
 
+@pytest.mark.parametrize("n_events", [3, 8])
+def test_wards_that_number_their_patients_alike_are_all_read(tmp_path, n_events):
+    """Most rows agree, because the event is rare."""
+    random = Random(0)
+    wards = []
+    for _ in range(2):
+        deaths = random.sample(range(300), n_events)
+        wards.append([f"{k},{int(k in deaths)}\n" for k in range(300)])
+    write_shuffled(tmp_path, "patient_id,died\n", wards)
+    assert read(tmp_path)[0] == 600
+
+
 def test_overlap_is_refused_under_differential_privacy(tmp_path):
     write_exports(tmp_path, TIMED, [(0, 16), (8, 24)])
     with pytest.raises(DataError, match=r"export1\.csv repeats rows"):
