@@ -124,7 +124,6 @@ export const removeRelay = (url) => post("/relays/leave", { url });
 export const rename = (peer, name) => post(`/peers/${peer}/name`, { name });
 export const revoke = (peer) => post("/revocations", { peer });
 export const getForm = (name) => get(`/predict/${encode(name)}`);
-export const predict = (name, values) => post(`/predict/${encode(name)}`, { values });
 
 /** Subscribe to the daemon's events. `onEvent` receives the type and fields, and `onOffline` whether the connection is down. */
 export function subscribe(onEvent, onOffline) {

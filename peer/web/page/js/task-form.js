@@ -189,7 +189,7 @@ function createSplitChoice({ columns, rows, target }, onChange) {
 		repeated = groups.find((column) => column.holds === "identifier"),
 		encode = (fields) => JSON.stringify(fields);
 	const options = [
-		[encode({}), "As in earlier tasks, or else the latest rows of a log and random rows of other tables"],
+		[encode({}), "Automatic, as in earlier tasks"],
 		[encode({ holdout: 0.2 }), "Random rows"],
 		...groups.map(({ name }) => [encode({ split_by: name }), `All rows of some values of ${name}`]),
 		...times.map(({ name }) => [encode({ split_time: name }), `The latest rows by ${name}`]),
