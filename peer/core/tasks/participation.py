@@ -520,9 +520,21 @@ class Participation:
             rows = max(round(float(arrays["rows"])), 1)
         records += self.refit.on_rows_loaded(arrays, now, has_ended=self.sharing.has_ended(now))
         own = drop_row_fingerprints(arrays)
-        for part in self.parts.values():
-            records += part.on_data_loaded(own, rows, now)
+        if not (self.sharing.has_ended(now) and self._keeps_lone_model(own)):
+            for part in self.parts.values():
+                records += part.on_data_loaded(own, rows, now)
         return [Persist(tuple(records)), notice] if records else [notice]
+
+    def _keeps_lone_model(self, own: Arrays) -> bool:
+        """Return True if an ended task has a model of this device alone, which other rows must not
+        replace. A file that has shrunk does replace it, so that deleted rows leave the model.
+        """
+        result = self.statistics.result
+        if result is None or has_several_peers(result.facts["peers"]):
+            return False
+        if "rows" not in own or "rows" not in result.arrays:
+            return False
+        return float(own["rows"]) >= float(result.arrays["rows"])
 
     # Scheduling
 

@@ -1,0 +1,51 @@
+"""A task that ends before any other device has contributed."""
+
+import numpy as np
+import pytest
+
+from peer.core import events as ev
+from protocol.cards.task_notices import NOTICES
+from tests.soak.statements.files import FileBackedNetwork
+from tests.soak.statements.kinds import KINDS
+from tests.soak.statements.network import ADDED_GROUP, DELETED_GROUP
+
+
+def train_alone(folder, kind, is_closed):
+    network = FileBackedNetwork(KINDS[kind], 0, folder)
+    author, *others = network.devices
+    for device in others:
+        device.power_off(is_silent=False, is_durable=True)
+    network.run(60.0)
+    assert network.predict(author)[DELETED_GROUP] < 1.0
+    if is_closed:
+        author.feed(ev.ExtensionCommand(NOTICES, "close", {"task": network.id}))
+        network.run(1.0)
+    return network, author
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["stored", "wide", "weights", "secure", "trees"])
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_only_a_running_task_learns_new_rows(tmp_path, kind, is_closed):
+    network, author = train_alone(tmp_path, kind, is_closed)
+    before = network.predict(author)
+    network.groups[author].append(ADDED_GROUP)
+    network.rewrite(author)
+    network.run(60.0)
+    assert np.array_equal(network.predict(author), before) == is_closed
+    if is_closed:
+        author.power_off(is_silent=False, is_durable=True)
+        author.boot()
+        network.run(60.0)
+        assert np.array_equal(network.predict(author), before)
+        assert network.read_status(author).state == "ended"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["stored", "wide", "secure"])
+def test_deleted_rows_still_leave_the_model(tmp_path, kind):
+    network, author = train_alone(tmp_path, kind, is_closed=True)
+    network.groups[author].remove(DELETED_GROUP)
+    network.rewrite(author)
+    network.run(60.0)
+    assert network.predict(author)[DELETED_GROUP] >= 1.0
