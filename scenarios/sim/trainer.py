@@ -40,6 +40,7 @@ from peer.worker.jobs import TaskDataset, fit_local_model, select_prefixed
 from peer.worker.release_rule.jobs import run_ledger_job
 from peer.worker.requests import JobOutput, ReadSettings
 from protocol.cards.tasks import Task
+from protocol.secagg.masking import hash_arrays
 from protocol.tensors import Arrays
 
 from .scoring import Scorer
@@ -80,6 +81,8 @@ class SimulatedTrainer:
         self._runs: dict[bytes, AlgorithmRuns[JobOutput]] = {}
         self._scored: tuple[float, float] | None = None
         self._sampled: tuple[Arrays, Arrays, float | None] | None = None
+        self._variant_score: tuple[bytes, Rows | None, float | None] | None = None
+        """The last model, rows and score of the variant, which takes long to fit."""
         self._alone: tuple[Rows, float | None] | None = None
 
     def run(self, request: Train, now: float) -> Trained:
@@ -192,7 +195,12 @@ class SimulatedTrainer:
             self._scored = None
             score = self.score(statistics, weights, now)
             if self.scorer.metric is not None or self.variant != "shared":
-                score = self._score_variant(statistics, weights)
+                model = hash_arrays(statistics) + hash_arrays(weights)
+                last = self._variant_score
+                if last is None or last[0] != model or last[1] is not self.rows:
+                    last = model, self.rows, self._score_variant(statistics, weights)
+                self._variant_score = last
+                score = last[2]
             self._sampled = statistics, weights, score
         return self._sampled[2]
 
