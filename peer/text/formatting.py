@@ -54,12 +54,10 @@ def format_long_span(seconds: int) -> str:
 
 
 def format_quantity(value: float, unit: str | None = None) -> str:
-    """Format a measurement for reading, such as "0.33 m³", "28.6 kWh", "1,013 hPa" or "78,000"."""
+    """Format a measurement for reading, such as "0.33 m³", "28.6 kWh" or "101,325 Pa"."""
     if unit == "°":
         return f"{value:.0f}°"
-    if abs(value) >= 10_000:
-        text = f"{float(f'{value:.3g}'):,.0f}"
-    elif abs(value) >= 100:
+    if abs(value) >= 100:
         text = f"{value:,.0f}"
     elif abs(value) >= 10:
         text = f"{value:.3g}"
