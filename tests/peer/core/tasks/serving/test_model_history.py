@@ -82,6 +82,24 @@ def test_bad_batch_is_held_back_until_its_labels_are_corrected(tmp_path):
 
 
 @pytest.mark.slow
+def test_new_device_ends_no_hold(tmp_path):
+    network = FileBackedNetwork(KINDS["weights"], 0, tmp_path)
+    healthy, _, newcomer = network.devices
+    newcomer.power_off(is_silent=False, is_durable=True)
+    converge(network)
+    set_batch(network, 1)
+    converge(network)
+    held = network.read_status(healthy).model_history.held
+    assert held is not None
+    assert network.read_status(healthy).peers == 2
+    newcomer.boot()
+    converge(network)
+    assert network.predict(newcomer)[1] < 1.0
+    assert network.read_status(healthy).model_history.held == held
+    assert network.predict(healthy)[0] < 1.0
+
+
+@pytest.mark.slow
 def test_regression_is_held_back_while_training_goes_on_and_the_owner_can_end_that(tmp_path):
     network = start(tmp_path, "wide-weights")
     healthy = network.devices[0]
