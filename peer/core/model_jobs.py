@@ -155,7 +155,7 @@ class NewestPredicted(JobResult, frozen=True):
     has_zone: bool = False
     row_at: float | None = None
     imputed_margins: Mapping[str, float] = {}
-    limits: Mapping[str, tuple[float, float, float]] = {}
+    limits: Mapping[str, tuple[float, ...]] = {}
     missing_words: Mapping[str, str] = {}
 
 

@@ -649,7 +649,7 @@ def test_oversized_length_is_rejected_before_reading(sizes):
             has_copy=True,
             has_current_copy=False,
         ),
-        TableChecked(TableSettings("rows.csv", "id", classes=("no", "yes"))),
+        TableChecked(TableSettings("rows.csv", "id", classes=("no", "yes")), ["a note"]),
         RowPredicted("shared", Prediction("yes", {"no": 0.25, "yes": 0.75})),
     ],
 )
