@@ -18,7 +18,6 @@ from ...terminal.output import get_output
 from ...terminal.short_form import format_request
 from ...terminal.vertical_tasks import format_offer
 from ...text.errors import ControlError, Exit
-from ..datasets.doubts import send_with_answers
 from ..datasets.options import column_type_option, resolve_table, sheet_option, value_map_option
 from ..root_command import Command, yes_option
 from ..tasks.display import require_consent
@@ -36,6 +35,7 @@ def post_from_cli(path: str, **body: Any) -> dict[str, Any]:
 
 def post_with_answers(path: str, entries: dict[str, str], **body: Any) -> dict[str, Any]:
     """Send a request with the mapping `entries`, and add the owner's answers to them."""
+    from ..datasets.doubts import send_with_answers
 
     def send(mapping: dict[str, str]) -> dict[str, Any]:
         with get_output().busy("reading the table"):

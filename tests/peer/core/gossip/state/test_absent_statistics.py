@@ -7,7 +7,7 @@ from peer.core.gossip.state.absent_statistics import AbsentStatistics
 from peer.core.model_state import TaskContext
 from protocol.membership.identity import PeerId
 
-from .test_weights import TASK, TASK_ID, make_statistics
+from .sample_statistics import TASK, TASK_ID, make_statistics
 
 ME, OTHER, SLEEPER = (PeerId(bytes([number]) * 32) for number in range(3))
 PRESENT = {ME, OTHER}
