@@ -111,7 +111,7 @@ def _describe_namesakes(daemon: Daemon, erased: Work) -> list[str]:
     """Return a note on each other task of the same name that still has a model on this device."""
     notes = []
     for work in daemon.history.list_work():
-        is_namesake = work.kind == "task" and work.name == erased.name and work.id != erased.id
+        is_namesake = work.kind == erased.kind and work.name == erased.name and work.id != erased.id
         if is_namesake and any(_has_model(daemon, bytes.fromhex(each)) for each in work.ids):
             notes.append(
                 f"Another task named {work.name} keeps its model and its copies of your rows here. "

@@ -122,7 +122,7 @@ def test_parallel_run_matches_serial_run(tiny: ScenarioFile, done: Path, tmp_pat
 @pytest.mark.parametrize("hashseed", ["0", "4711"])
 def test_a_cell_does_not_depend_on_the_hash_seed(done: Path, hashseed: str) -> None:
     program = (
-        "import sys, hashlib; from scenarios import results; from tests.scenarios.test_runner import run_first_cell;"
+        "import sys, hashlib; from scenarios.reporting import results; from tests.scenarios.test_runner import run_first_cell;"
         "found, trace = run_first_cell(sys.stdin.read());"
         "print(*(hashlib.sha256(b).hexdigest() for b in results.cell_files(found, trace).values()))"
     )
