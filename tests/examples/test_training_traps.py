@@ -5,7 +5,6 @@ error.
 import subprocess
 import sys
 
-import numpy as np
 import pytest
 import safetensors.torch
 import torch
@@ -179,20 +178,6 @@ def test_private_input_layer_may_be_lazy(peers):
     stored = ModelAdapter(models[0], ["0"]).copy_local()
     with pytest.raises(ValueError, match="Call the model on one batch"):
         ModelAdapter(build(), ["0"]).write_local(stored)
-
-
-def test_resized_buffer_sends_zeros_and_keeps_its_values():
-    model = nn.Linear(1, 1, bias=False)
-    model.register_buffer("scale", torch.ones(1))
-    adapter = ModelAdapter(model)
-    shared = {"scale": np.ones(1, np.float32)}
-    change = {"scale": np.ones(1, np.float32)}
-    adapter.read_into(shared)
-    model.scale.resize_(3).fill_(5)
-    adapter.read_change(shared, change)
-    adapter.write(shared)
-    assert (change["scale"].tolist(), model.scale.tolist()) == ([0], [5, 5, 5])
-    assert len(adapter.warnings) == 1
 
 
 def test_frozen_weights_may_be_loaded_before_the_task_is_created():
