@@ -26,6 +26,7 @@ from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import MISSING, remove_controls
 from ...text.user_messages import UserMessage, add_hint
 from ..dates.date_coverage import (
+    PLAUSIBLE_DAYS,
     RANGE_KEY_SUFFIX,
     DateRange,
     DayCounts,
@@ -448,7 +449,9 @@ class DateEncoder:
         placeholders = self.day_counts.find_placeholders(self._confirmed_days)
         command = shlex.join(["chinwag", "data", "map", task]) if task else ""
         suspects = (*placeholders.certain, *placeholders.doubtful)
-        proven = placeholders.certain if self.may_prove else ()
+        # A day such as 1970-01-01 can be real, however far it lies from the others.
+        impossible = [day for day in placeholders.certain if day not in PLAUSIBLE_DAYS]
+        proven = impossible if self.may_prove else []
         messages = describe_placeholders(
             source, self.day_counts, suspects, command, is_doubt=True, proven=proven
         )

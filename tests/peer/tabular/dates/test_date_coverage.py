@@ -224,7 +224,9 @@ def test_estimator_does_not_extrapolate_two_weeks_of_weather_as_a_season():
     assert np.abs(predicted - power[336:]).mean() < 2.5
 
 
-@pytest.mark.parametrize(("day", "is_proven"), [("2999-12-31", True), ("2041-05-17", False)])
+@pytest.mark.parametrize(
+    ("day", "is_proven"), [("2999-12-31", True), ("2041-05-17", False), ("1970-01-01", False)]
+)
 def test_placeholder_in_training_rows_is_a_doubt(make_task, make_file, day, is_proven):
     task = make_task(columns=make_date_columns("time", ["years"], (), is_gappy=True))
     source = make_file(format_table([*STAYS, day]))
