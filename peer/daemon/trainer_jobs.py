@@ -276,6 +276,9 @@ class TrainerJobs:
             needs_rows = isinstance(query, ExportModel) or not self._is_shared_plain(task, table)
         index = None if needs_rows else await self.served.refresh(task)
         arrays = self._get_served_arrays(task)
+        if arrays is None and task != newest and self._find_served_task(newest) != task:
+            # A later revision has taken over during the renewal, and deleted the earlier model.
+            return await self.ask_model(newest, query, is_published=is_published)
         if arrays is None:
             return None
         kept = self._get_kept_model(task)
