@@ -105,7 +105,7 @@ model still predicts only the majority class.
 """
 
 CONVEX_LOSS_TOLERANCE: Final = 0.005
-"""The same for a linear classifier. Its loss has no plateau, so the score need not be level too."""
+"""The tolerance of a linear classifier, whose loss has no plateau. Its score need not be level."""
 
 SAMPLE_EVERY_EXCHANGES: Final = 4
 """Exchanges between points of the learning curve of a user-supplied model."""

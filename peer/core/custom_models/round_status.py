@@ -1,4 +1,4 @@
-"""What `status` says of a run's devices, and of the reason why a round waits."""
+"""The descriptions of a run's devices, and of the reason why a round waits, for `status`."""
 
 from __future__ import annotations
 
