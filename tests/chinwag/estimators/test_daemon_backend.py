@@ -100,7 +100,7 @@ def devices(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Device, 
     task_id = control.post("/tasks", card)["id"]
     control.post(f"/tasks/{task_id}/accept", {"source": str(folder / "ada.csv"), "holdout": 0.0})
     until(lambda: Control.of(bob.home).get("/tasks")["tasks"], lambda: bob.read_log_tail())
-    accept("irises", X[:20], y[:20], home=bob.home)
+    accept("irises", X[:72], y[:72], home=bob.home)
     yield ada, bob
     for device in (ada, bob):
         device.stop()
@@ -122,10 +122,11 @@ def test_fit_submits_rows_and_returns_federated_model(devices: tuple[Device, Dev
     rows = next((bob.home / "rows").iterdir())
     assert rows.stat().st_mode & 0o777 == 0o600
     assert len(rows.read_text().splitlines()) == 76
-    # Bob holds out about a fifth of his 75 rows. Ada contributes hers that are not virginica.
+    # Bob holds out 14 of the 72 rows that he accepted, and a random key decides on the other three.
+    # Ada contributes her rows that are not virginica.
     [status] = Control.of(bob.home).get("/status")["tasks"]
     assert status["rows"] + status["test_rows"] == 75
-    assert 12 <= status["test_rows"] <= 18
+    assert 14 <= status["test_rows"] <= 17
     n_rows = status["rows"] + (y[75:] != "virginica").sum()
     assert estimator.model_.about["rows"] == pytest.approx(n_rows)
     assert estimator.score(X, y) > 0.9
