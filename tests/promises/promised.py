@@ -1,4 +1,4 @@
-"""The released public interface: the Python names up to 0.11.0, and the commands, flags, JSON keys,
+"""The released public interface: the Python names up to 0.16.0, and the commands, flags, JSON keys,
 settings and routes of 0.1.0.
 
 The tests in this folder check the current code against these tables. Releases only add entries.
@@ -169,6 +169,26 @@ chinwag.Peer.neighbours
 chinwag.Peer.in_neighbours
 
 chinwag.GossipClassifier.predict_unfamiliar(X)
+
+chinwag.ControlError
+chinwag.ModelError
+chinwag.NetworkUnavailable
+chinwag.GossipClassifier.fit(X, y, sample_weight=None, *, groups=None)
+chinwag.GossipClassifier.predict(X, *, groups=None)
+chinwag.GossipClassifier.score(X, y, sample_weight=None, *, groups=None)
+chinwag.GossipRegressor.fit(X, y, sample_weight=None, *, groups=None)
+chinwag.GossipRegressor.predict(X, *, groups=None)
+chinwag.GossipRegressor.score(X, y, sample_weight=None, *, groups=None)
+chinwag.Network.task(name, home=None, *, mapping=None)
+chinwag.Run.assert_passed()
+chinwag.Scenario(name='scenario', about='', seeds=(1, 2, 3), folder='.', *, baselines=None, release=None, metric=None, within=None)
+chinwag.Study.local(frames, *, random_state=None, mappings=None)
+chinwag.VerticalTask.extend(data=None, *, timezone=None, duplicates=None, mapping=None)
+chinwag.VerticalTask.predict(data, *, require_all=False, timezone=None, probabilities=False, keep_outliers=())
+chinwag.accept(task, X, y=None, *, sample_weight=None, home=None, mapping=None)
+chinwag.load_model(task, *, home=None, use=None, encoder=None, keep_outliers=())
+chinwag.load_weights(model, path, *, partial=False)
+chinwag.participate(task, model, *, local=(), home=None, create=True, cluster=None, timeout=None, verbose=True, extend=False, restart=False, on_round=None, n_features=None, classes=None, n_targets=None, dtype=None)
 """
 """Signatures of documented Python names, omitting `self` and variadic parameters. A name appears
 again if a later release added parameters.
