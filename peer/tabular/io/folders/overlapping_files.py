@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice, takewhile
+from operator import itemgetter
 from typing import Final
 
 import numpy as np
@@ -22,6 +23,9 @@ from .repeated_files import MAX_COMPARED, MIN_ROWS, Repetition
 
 MIN_EQUAL_SHARE: Final = 0.9
 """Share of the overlapping rows that must be equal. The later export may have corrected a few."""
+
+MAX_SAMPLED_ROWS: Final = 1000
+"""Rows that show which columns are mostly idle. The cells of a whole file would fill the memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +113,10 @@ def _match_records(copy: Table, rows: dict[int, str], others: Sequence[str]) -> 
     n_readings = len(set(map(_make_value_reader(copy), shared)))
     if n_readings < MIN_ROWS or _has_other_events(copy, sorted(ours), sorted(theirs)):
         return frozenset()
+    # No order supports this match, so even events that only one file has rule it out. Monthly
+    # snapshots of the same customers differ in nothing else.
+    if any(any(sides) for sides in _compare_column_events(copy, ours, theirs)):
+        return frozenset()
     return frozenset(line for line, row in rows.items() if row in shared)
 
 
@@ -159,10 +167,13 @@ def _compare_with_end(copy: Table, original: Table, n_rows: int) -> Overlap:
 def _has_other_events(copy: Table, rows: Iterable[str], others: Iterable[str]) -> bool:
     """Return True if a file's first `rows` are mostly idle, and otherwise differ from `others`.
 
-    The files of two rain gauges agree in nearly every row, but not in the hours with rain.
+    The files of two rain gauges agree in nearly every row, but not in the hours with rain. A single
+    idle column counts if each file has events of its own, because corrections go one way.
     """
     read_values = _make_value_reader(copy)
     pairs = list(zip(rows, others, strict=False))
+    if any(map(all, _compare_column_events(copy, *zip(*pairs, strict=True)))):
+        return True
     [(idle, n_idle)] = Counter(read_values(row) for row, _ in pairs).most_common(1)
     if 2 * n_idle <= len(pairs):
         return False
@@ -170,6 +181,46 @@ def _has_other_events(copy: Table, rows: Iterable[str], others: Iterable[str]) -
     other_events = {row for _, row in pairs if read_values(row) != idle}
     n_events = max(len(events), len(other_events))
     return len(events & other_events) < MIN_EQUAL_SHARE * n_events - 1
+
+
+def _compare_column_events(
+    copy: Table, rows: Sequence[str], others: Sequence[str]
+) -> Iterator[tuple[bool, bool]]:
+    """Yield for each mostly idle column whether `rows` have events that `others` lack, and the
+    reverse. An event is a row with another value than the column's usual one.
+    """
+    assert copy.dialect is not None
+    keys = _list_key_places(copy)
+    if not keys:
+        return
+    separator = copy.dialect.separator
+    identify = itemgetter(*keys)
+
+    def split_rows(lines: Iterable[str]) -> Iterator[list[str]]:
+        records = (line.split(separator) for line in lines)
+        return (cells for cells in records if len(cells) >= len(copy.names))
+
+    sample = list(split_rows(rows[:: 1 + len(rows) // MAX_SAMPLED_ROWS]))
+    idle = {}
+    for place, column in enumerate(zip(*sample, strict=False)):
+        [(value, count)] = Counter(column).most_common(1)
+        if 2 * count > len(column):
+            idle[place] = value
+
+    def collect_events(lines: Iterable[str]) -> list[set[object]]:
+        events: dict[int, set[object]] = {place: set() for place in idle}
+        for cells in split_rows(lines):
+            for place, value in idle.items():
+                if cells[place] != value:
+                    events[place].add(identify(cells))
+        return list(events.values())
+
+    for events, other_events in zip(collect_events(rows), collect_events(others), strict=True):
+        n_common = len(events & other_events)
+        yield (
+            n_common < MIN_EQUAL_SHARE * len(events) - 1,
+            n_common < MIN_EQUAL_SHARE * len(other_events) - 1,
+        )
 
 
 def _make_value_reader(table: Table) -> Callable[[str], tuple[str, ...]]:

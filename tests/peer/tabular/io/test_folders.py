@@ -191,6 +191,36 @@ def test_wards_that_number_their_patients_alike_are_all_read(tmp_path, n_events)
     assert read(tmp_path)[0] == 600
 
 
+def test_monthly_snapshots_of_the_same_customers_are_all_read(tmp_path):
+    months = []
+    for first in (0, 10, 20):
+        months.append([f"{k},{20 + k % 50},{int(k < first + 10)}\n" for k in range(first, 300)])
+    write_shuffled(tmp_path, "customer_id,age,churned\n", months)
+    assert read(tmp_path)[0] == 870
+
+
+@pytest.mark.parametrize("start", [0, 48])
+@pytest.mark.parametrize(
+    ("alarms", "is_overlap"),
+    [
+        (range(60, 400, 40), True),
+        ([*range(60, 400, 40), 333, 344, 355], True),
+        (range(70, 400, 40), False),
+    ],
+    ids=["same", "corrected", "other"],
+)
+def test_rare_events_tell_logs_apart_beside_a_calendar_column(tmp_path, start, alarms, is_overlap):
+    def list_readings(events):
+        times = [datetime(2026, 3, 1) + timedelta(hours=hour) for hour in range(400)]
+        return [f"{time},{time.hour},{int(k in events)}\n" for k, time in enumerate(times)]
+
+    logs = [list_readings(range(60, 400, 40)), list_readings(alarms)[start:]]
+    for number, lines in enumerate(logs):
+        (tmp_path / f"room{number}.csv").write_text("time,hour,alarm\n" + "".join(lines))
+    n_read = read(tmp_path)[0]
+    assert n_read < 470 if is_overlap else n_read == 800 - start
+
+
 def test_overlap_is_refused_under_differential_privacy(tmp_path):
     write_exports(tmp_path, TIMED, [(0, 16), (8, 24)])
     with pytest.raises(DataError, match=r"export1\.csv repeats rows"):
