@@ -11,7 +11,7 @@ An own extreme only selects among a few fixed multiples, so the limits hold no m
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -24,7 +24,7 @@ from .errors import DataError
 from .fitted_models import Model
 from .learned_ranges import MIN_DEVIATIONS, read_pooled_scales
 from .missing_value_codes import LARGE_CODES, LOOSE_PROBE, USUAL_DEVIATIONS
-from .stats.class_ranges import CLASS_RANGES
+from .stats.class_ranges import CLASS_RANGES, MAX_OFFSET_MULTIPLE
 from .stats.sufficient_statistics import Floats
 from .stats.unit_mismatch import list_measurements
 
@@ -164,7 +164,7 @@ def find_input_limits(model: Model, own: OwnValues | None = None) -> dict[str, C
             # A log that lists its newest row first has falling counters.
             above = _leave_room(above, bound, column.high - mean, is_open=column.trend != 0)
         scale = _find_scale(mean, deviation, column)
-        code_low, code_high = _find_code_range(mean, deviation, column)
+        code_low, code_high = _find_code_range(mean, deviation, column, class_ranges.get(name))
         bounds = mean - below, mean + above, scale, code_low, code_high
         limits[name] = ColumnLimits(*map(_round, bounds))
     for declared in model.task.columns if model.task.has_private_sums else ():
@@ -189,13 +189,19 @@ def _narrow_to_range(limits: InputLimits, column: Column, own: OwnColumn | None)
     return {column.name: narrowed}
 
 
-def _find_code_range(mean: float, deviation: float, own: OwnColumn | None) -> tuple[float, float]:
+def _find_code_range(
+    mean: float, deviation: float, own: OwnColumn | None, class_range: Sequence[float] | None
+) -> tuple[float, float]:
     """Return the range in which a number that has the form of an error code may be measured."""
     below = above = USUAL_DEVIATIONS * deviation
     has_low_tail, has_high_tail = _find_tails(mean, deviation, own)
     if own is not None:
         has_low_tail = has_low_tail or own.trend < 0 or mean - own.low > below
         has_high_tail = has_high_tail or own.trend != 0 or own.high - mean > above
+    if class_range is not None:
+        # Only a distant class stretches the range this far. Its fault may well read 999.
+        has_low_tail = has_low_tail or mean - class_range[0] > MAX_OFFSET_MULTIPLE * below
+        has_high_tail = has_high_tail or class_range[1] - mean > MAX_OFFSET_MULTIPLE * above
     low = -MAX_VALUE if has_low_tail else mean - below
     high = MAX_VALUE if has_high_tail else mean + above
     return low, high

@@ -163,3 +163,12 @@ def test_value_that_a_declared_range_would_clip_is_withheld_unless_own_rows_were
     fitted = train_jointly("ridge", sites, Column("air", True, low=-1.0, high=10.0))
     assert list_withheld(fitted, sites[0], [10.5, 30.0, -20.0]) == [30.0, -20.0]
     assert list_withheld(fitted, sites[1], [10.5, 30.0, -20.0]) == [-20.0]
+
+
+@pytest.mark.parametrize("model", ["lda", "qda", "gaussian-nb"])
+@pytest.mark.parametrize(("fault", "code"), [(999.0, LOOSE_PROBE), (LOOSE_PROBE, 999.0)])
+def test_fault_that_reads_like_a_code_is_predicted_on_every_device(model, fault, code):
+    sites = [draw_freezer(0, 12, fault, 1.0), draw_freezer(1, 0), draw_freezer(2, 0)]
+    fitted = train_jointly(model, sites)
+    for own_rows in (*sites, None):
+        assert list_withheld(fitted, own_rows, [fault, code]) == [code]
