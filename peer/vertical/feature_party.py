@@ -331,7 +331,8 @@ class Partner(Party):
     def _compute_levels(self, model: PartialModel, identifiers: list[str]) -> dict[str, bytes]:
         """Return the quantized score of each identified row of the current table."""
         columns = self._table.select(identifiers)
-        rows = extrapolate_features(self.read_encoding().features, columns, len(identifiers))
+        encoding = self.read_encoding()
+        rows = extrapolate_features(encoding.features, encoding.spans, columns, len(identifiers))
         levels = privacy_checks.quantize_scores(rows @ model.weights, model.grid)
         # The lead gives no prediction for the last level, and cannot tell this from a high score.
         # The whole table is judged, so that a row's score does not depend on the request.

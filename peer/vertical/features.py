@@ -132,23 +132,17 @@ def encode_features(features: Sequence[Feature], columns: Columns, rows: int) ->
     return matrix
 
 
-def extrapolate_features(features: Sequence[Feature], columns: Columns, rows: int) -> Floats:
+def extrapolate_features(
+    features: Sequence[Feature], spans: Mapping[str, Ramp], columns: Columns, rows: int
+) -> Floats:
     """Encode rows to predict like `encode_features`, but continue each numeric column's effect
-    beyond the training range.
+    beyond its training range, which `spans` holds.
 
     A spline continues with its mean slope, because an outer segment may be arbitrarily short.
     """
     matrix = encode_features(features, columns, rows)
     for index, feature in enumerate(features):
         if isinstance(feature, Ramp):
-            ramps = list_ramps(features, feature.column)
-            scaled = Ramp(feature.column, ramps[0].low, ramps[-1].high, feature.median).scale(
-                columns
-            )
+            scaled = spans[feature.column].scale(columns)
             matrix[:, index] += scaled - np.clip(scaled, 0.0, 1.0)
     return matrix
-
-
-def list_ramps(features: Sequence[Feature], column: str) -> list[Ramp]:
-    """Return the ramps of a column, from its lowest values to its highest."""
-    return [each for each in features if isinstance(each, Ramp) and each.column == column]

@@ -527,7 +527,8 @@ class Lead(Party):
         table = load_prediction_rows(self.locate(settings), self.card.join)
         inputs = encoding[self.card.target_width :]
         used = {feature.column for feature in inputs}
-        features = extrapolate_features(inputs, table.columns, len(table.identifiers))
+        spans = self.read_encoding().spans
+        features = extrapolate_features(inputs, spans, table.columns, len(table.identifiers))
         notes = [*table.notes, *self.review_new_rows(table.columns)]
         is_refused = np.zeros(len(features), dtype=bool)
         for (name, _), rows in table.unreadable.items():

@@ -35,6 +35,7 @@ from .table_loader import KeyedTable, list_confirmed_columns, load_table
 from .unusable_values import (
     ColumnSummary,
     describe_unusable_values,
+    find_spans,
     mark_distant_rows,
     summarize_column,
 )
@@ -52,6 +53,11 @@ class Encoding(Struct, frozen=True):
     dropped: list[str]
     clipped: list[str] = []
     summaries: dict[str, ColumnSummary] = {}
+
+    @property
+    def spans(self) -> dict[str, Ramp]:
+        """The training range of each numeric column."""
+        return find_spans(self.features, self.summaries)
 
 
 class Snapshot(Struct, frozen=True):
@@ -103,8 +109,8 @@ class Party:
         """
         table = self.task.table
         exempt = {table.target, *kept, *list_confirmed_columns(self._root.parent, table)}
-        features = [each for each in self.read_encoding().features if each.column not in exempt]
-        return mark_distant_rows(features, columns)
+        spans = [span for name, span in self.read_encoding().spans.items() if name not in exempt]
+        return mark_distant_rows(spans, columns)
 
     def review_new_rows(self, columns: Columns) -> list[str]:
         """Return notes for this party's owner on the values that the model cannot use."""

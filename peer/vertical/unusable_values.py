@@ -6,7 +6,7 @@ They describe the party's own columns, and never leave its device.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import numpy as np
@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.profiling.missing_codes import FAR_DISTANCE
 from ..text.formatting import plural
-from .features import Columns, Feature, Ramp, list_ramps
+from .features import Columns, Feature, Ramp
 
 MIN_DISTINCT_VALUES: Final = 10
 """Number of different values from which a column's scale is judged as a whole."""
@@ -31,17 +31,41 @@ MISSING_DEVIATIONS: Final = 5.0
 class ColumnSummary(Struct, frozen=True):
     """The facts about a training column that its features do not hold.
 
-    The defaults stand in for a model of release 0.11 or older, which stored none.
+    The defaults stand in for a model of an earlier release, which stored fewer or none.
     """
 
     missing_fraction: float = 0.5
     categories: list[str] | None = None
+    extremes: tuple[float, float] | None = None
 
 
 def summarize_column(values: NDArray[Any]) -> ColumnSummary:
     """Return the summary of a numeric or categorical column of the training rows."""
-    categories = sorted(set(values)) if values.dtype == object else None
-    return ColumnSummary(float(_find_missing(values).mean()), categories)
+    is_missing = _find_missing(values)
+    missing_fraction = float(is_missing.mean())
+    if values.dtype == object:
+        return ColumnSummary(missing_fraction, sorted(set(values)))
+    if is_missing.all():
+        return ColumnSummary(missing_fraction)
+    extremes = float(np.nanmin(values)), float(np.nanmax(values))
+    return ColumnSummary(missing_fraction, extremes=extremes)
+
+
+def find_spans(
+    features: Sequence[Feature], summaries: Mapping[str, ColumnSummary]
+) -> dict[str, Ramp]:
+    """Return one ramp over the training range of each numeric column that the `features` read.
+
+    The features cover less if a privacy check has dropped an outer segment of a spline.
+    """
+    ramps = [each for each in features if isinstance(each, Ramp)]
+    spans = {}
+    for name in dict.fromkeys(each.column for each in ramps):
+        segments = [each for each in ramps if each.column == name]
+        summary = summaries.get(name, ColumnSummary())
+        low, high = summary.extremes or (segments[0].low, segments[-1].high)
+        spans[name] = Ramp(name, low, high, segments[0].median)
+    return spans
 
 
 def describe_unusable_values(
@@ -49,16 +73,16 @@ def describe_unusable_values(
 ) -> list[str]:
     """Return a note for each problem in the `columns` that the `features` read."""
     notes = []
+    spans = find_spans(features, summaries)
     for name in dict.fromkeys(feature.column for feature in features):
         summary = summaries.get(name, ColumnSummary())
-        ramps = list_ramps(features, name)
         is_missing = _find_missing(columns[name])
         present = columns[name][~is_missing]
         problems = [_describe_missing(is_missing, summary.missing_fraction)]
         if summary.categories is not None:
             problems.append(_describe_unknown(present, set(summary.categories)))
-        if ramps:
-            problems.append(_describe_range(present, ramps))
+        if name in spans:
+            problems.append(_describe_range(present, spans[name]))
         notes += [f"{name}: {problem}." for problem in problems if problem]
     return notes
 
@@ -69,23 +93,22 @@ def mark_rows_without_inputs(features: Sequence[Feature], columns: Columns) -> N
     return np.asarray(np.all(masks, axis=0) & bool(masks))
 
 
-def mark_distant_rows(features: Sequence[Feature], columns: Columns) -> NDArray[np.bool_]:
+def mark_distant_rows(spans: Iterable[Ramp], columns: Columns) -> NDArray[np.bool_]:
     """Return a mask of the rows with a value unlike all that the model has learned from."""
     is_distant = np.zeros(len(next(iter(columns.values()), ())), dtype=bool)
-    for name in {each.column for each in features if isinstance(each, Ramp)}:
-        ramps = list_ramps(features, name)
-        values = columns[name]
-        excess = np.maximum(ramps[0].low - values, values - ramps[-1].high)
-        is_distant |= excess > FAR_DISTANCE * (ramps[-1].high - ramps[0].low)
-        if _is_too_small(values[~np.isnan(values)], ramps):
+    for span in spans:
+        values = columns[span.column]
+        excess = np.maximum(span.low - values, values - span.high)
+        is_distant |= excess > FAR_DISTANCE * (span.high - span.low)
+        if _is_too_small(values[~np.isnan(values)], span):
             is_distant |= excess > 0.0
     return is_distant
 
 
-def _is_too_small(values: Floats, ramps: Sequence[Ramp]) -> bool:
+def _is_too_small(values: Floats, span: Ramp) -> bool:
     """Return True if a whole column seems to be in a larger unit than the training rows."""
     has_scale = len(np.unique(values)) >= MIN_DISTINCT_VALUES
-    return has_scale and bool(MIN_UNIT_RATIO * np.abs(values).max() < abs(ramps[0].median))
+    return has_scale and bool(MIN_UNIT_RATIO * np.abs(values).max() < abs(span.median))
 
 
 def _find_missing(values: NDArray[Any]) -> NDArray[np.bool_]:
@@ -111,10 +134,10 @@ def _describe_unknown(values: NDArray[Any], categories: set[str]) -> str | None:
     )
 
 
-def _describe_range(values: Floats, ramps: Sequence[Ramp]) -> str | None:
-    low = ramps[0].low
-    high = ramps[-1].high
-    median = ramps[0].median
+def _describe_range(values: Floats, span: Ramp) -> str | None:
+    low = span.low
+    high = span.high
+    median = span.median
     excess = np.maximum(low - values, values - high)
     has_scale = len(np.unique(values)) >= MIN_DISTINCT_VALUES
     # A few values slightly beyond the training range are ordinary, but a majority is not.
@@ -125,7 +148,7 @@ def _describe_range(values: Floats, ramps: Sequence[Ramp]) -> str | None:
             f"values such as {beyond[0]:g} lie outside the training range of {low:g} to {high:g} "
             f"({plural(len(beyond), 'row')}); check their unit"
         )
-    if _is_too_small(values, ramps):
+    if _is_too_small(values, span):
         return (
             f"all values are far smaller than the training median of {median:g}; check their unit"
         )

@@ -150,3 +150,20 @@ def test_partners_distant_value_gets_no_prediction_however_small_its_weight(spli
     change_first_row(table, 1, "x2", -127.0)
     outputs = table.predict(slice(50)).arrays["outputs"]
     assert np.flatnonzero(np.isnan(outputs)).tolist() == [0]
+
+
+@pytest.mark.parametrize(("party", "column"), [(0, 0), (1, 2)])
+def test_training_range_includes_a_dropped_segment_of_a_spline(split_table, party, column):
+    table = split_table(classes=0, rows=500)
+    visits = (np.random.default_rng(0).random(500) < 0.45).astype(float)
+    visits[:12] = [3, 3, 3, 3, 5, 5, 5, 5, 8, 8, 8, 8]
+    table.y += 3.0 * (visits > 0) - table.X[:, column]
+    table.X[:, column] = visits
+    table.tables = [table.write(0), table.write(1)]
+    table.train(OPEN, splines=True)
+    outputs = table.predict(slice(12)).arrays["outputs"][:, 0]
+    assert outputs == pytest.approx(table.X[:12].sum(axis=1) - visits[:12] + 3.0, abs=2.0)
+    table.X[20, column] = 100.0
+    table.write(party)
+    outputs = table.predict(slice(20, 22)).arrays["outputs"][:, 0]
+    assert np.isnan(outputs).tolist() == [True, False]
