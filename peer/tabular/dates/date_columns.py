@@ -124,4 +124,4 @@ def _select_placeholders(
         notes.append(
             f"{name}: further placeholder dates count as missing ({format_rows(counts.count(missing[MAX_LISTED_DAYS:]))})."
         )
-    return missing, notes + describe_placeholders(name, counts, kept, command, is_doubt=True)
+    return missing, notes + describe_placeholders(name, counts, kept, command)

@@ -17,6 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ...text.formatting import join_names
+from ...text.reading_doubt import ReadingDoubt, attach_doubts
 from ..io.cells.date_parsing import DAY_S
 from ..io.cells.number_formats import NUMERIC_MISSING
 from ..profiling.override_notes import offer_value
@@ -368,27 +369,44 @@ def describe_placeholders(
     days: Sequence[int],
     command: str,
     *,
-    is_doubt: bool = False,
     proven: Collection[int] = (),
 ) -> list[str]:
     """Return a warning for each suspected placeholder that was read as a date.
 
     `command` takes a mapping as its next argument, and is empty if the user cannot give one. The
-    warnings carry doubts if `is_doubt`, as in training rows. Those on the days `proven` need no
-    answer.
+    warnings then carry doubts. Those on the days `proven` need no answer.
     """
     notes = []
     for day in days[:MAX_LISTED_DAYS]:
         text = format_day(day)
         note = f"{name}: {text} lies far from all other dates but was read as a date ({format_rows(counts.count([day]))})."
         if command:
-            reading = text if is_doubt else None
-            proof = (
-                f"{name}: {text} is a placeholder and counts as missing." if day in proven else ""
-            )
-            note = offer_value(note, "means missing", command, name, text, "NA", reading, proof)
+            run = [other for other in days if abs(other - day) <= MAX_RUN_DAYS]
+            doubt = _build_doubt(name, counts, run, note, proven)
+            offer = offer_value(note, "means missing", command, name, text, "NA")
+            note = attach_doubts(offer, [doubt])
         notes.append(note)
     return notes
+
+
+def _build_doubt(
+    name: str, counts: DayCounts, run: Sequence[int], statement: str, proven: Collection[int]
+) -> ReadingDoubt:
+    """Return one doubt for days that lie near each other, such as those of a pilot study.
+
+    `statement` describes a run of one day.
+    """
+    question = "Does it mean missing?"
+    proof = f"{name}: {format_day(run[0])} is a placeholder and counts as missing."
+    if len(run) > 1:
+        period = f"{name}: the dates from {DateRange(min(run), max(run))}"
+        statement = f"{period} lie far from all others ({format_rows(counts.count(run))})."
+        question = "Do they mean missing?"
+        proof = f"{period} are placeholders and count as missing."
+    kept = {f"{name}:{text}": text for text in map(format_day, run)}
+    is_proven = all(day in proven for day in run)
+    missing = dict.fromkeys(kept, "NA")
+    return ReadingDoubt(statement, question, missing, kept, proof if is_proven else "")
 
 
 def explain_uncovered_cycles(name: str, date_range: str, parts: Sequence[str]) -> str:

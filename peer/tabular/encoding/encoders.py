@@ -452,9 +452,7 @@ class DateEncoder:
         # A day such as 1970-01-01 can be real, however far it lies from the others.
         impossible = [day for day in placeholders.certain if day not in PLAUSIBLE_DAYS]
         proven = impossible if self.may_prove else []
-        messages = describe_placeholders(
-            source, self.day_counts, suspects, command, is_doubt=True, proven=proven
-        )
+        messages = describe_placeholders(source, self.day_counts, suspects, command, proven=proven)
         trained = self._trained
         if trained is None:
             return messages

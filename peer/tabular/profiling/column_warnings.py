@@ -67,13 +67,8 @@ def _describe_placeholder_dates(column: ColumnProfiler) -> list[str]:
     counts = column.dates.day_counts
     mapped = parse_date_cells(list(column.form.overrides))[column.dates.date_form.order] // DAY_S
     placeholders = counts.find_placeholders(mapped.tolist())
-    return describe_placeholders(
-        column.name,
-        counts,
-        (*placeholders.certain, *placeholders.doubtful),
-        MAP_COMMAND,
-        is_doubt=True,
-    )
+    suspects = (*placeholders.certain, *placeholders.doubtful)
+    return describe_placeholders(column.name, counts, suspects, MAP_COMMAND)
 
 
 def _describe_missing_words(column: ColumnProfiler) -> list[str]:

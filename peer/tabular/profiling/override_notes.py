@@ -17,13 +17,12 @@ def offer_value(
     cell: str,
     meaning: str,
     reading: str | None = None,
-    proof: str = "",
 ) -> UserMessage:
     """Return a note that offers to map a cell to `meaning`.
 
     `alternative` completes the sentence "It …", as in "means missing". `command` takes a mapping as
     its next argument. If the cell's present `reading` is given, the note carries a doubt, which the
-    owner must answer before rows are shared, unless there is a `proof` of `meaning`.
+    owner must answer before rows are shared.
     """
     entry = f"{column}:{cell}={meaning}"
     hint = f"If it {alternative}: {command} {quote(entry)}"
@@ -34,8 +33,7 @@ def offer_value(
         return note
     key = f"{column}:{cell}"
     question = "Does it mean missing?" if meaning == ABSENT else f"Is it {meaning}?"
-    doubt = ReadingDoubt(statement, question, {key: meaning}, {key: reading}, proof)
-    return attach_doubts(note, [doubt])
+    return attach_doubts(note, [ReadingDoubt(statement, question, {key: meaning}, {key: reading})])
 
 
 def offer_kind(

@@ -250,3 +250,16 @@ def test_placeholder_in_a_new_row_gets_no_prediction_unless_it_is_mapped(make_ta
 
     assert list_refused({}) == [3, 4]
     assert list_refused({"time:1900-01-01": "1900-01-01"}) == [4]
+
+
+def test_one_answer_settles_a_distant_period(make_task, make_file):
+    task = make_task(columns=make_date_columns("time", ["years"], (), is_gappy=True))
+    pilot = [f"2005-03-{day:02}" for day in range(1, 11)]
+    source = make_file(format_table([*STAYS, *pilot, "2999-12-31"]))
+    placeholder, period = list_doubts(read_rows(task, source, {}).notes)
+    assert list(placeholder.if_yes) == ["time:2999-12-31"]
+    assert not period.proof
+    for answer, n_missing in ((period.if_yes, 11), (period.if_no, 1)):
+        rows = read_rows(task, source, placeholder.if_yes | answer)
+        assert not list_doubts(rows.notes)
+        assert np.isnan(rows.X).sum() == n_missing
