@@ -31,6 +31,7 @@ from ..dates.date_coverage import (
     DateRange,
     DayCounts,
     describe_placeholders,
+    format_day,
     format_rows,
     list_confirmed_days,
     list_missing_days,
@@ -333,8 +334,8 @@ class DateEncoder:
         self._invalid = CellExamples()
         self.invalid_rows: list[int] = []
         """The positions of the cells that were no dates in the last call of `encode`."""
-        self.placeholder_rows: list[int] = []
-        """The positions of its dates, such as 9999-12-31, that stand for no day."""
+        self.placeholder_rows: dict[str, list[int]] = {}
+        """The positions of each of its dates, such as 9999-12-31, that stands for no day."""
         self._example: tuple[str, str, str] | None = None
         """An ambiguous date as (original text, chosen date, alternative date)."""
         self._serial: tuple[str, str] | None = None
@@ -386,7 +387,9 @@ class DateEncoder:
             self.day_counts.add(days[~np.isnat(timestamps)])
             is_suspect = ~np.isnat(timestamps) & ~np.isin(days, self._confirmed_days)
             is_placeholder = is_suspect & mark_placeholders(days, self._trained)
-            self.placeholder_rows = np.flatnonzero(is_placeholder).tolist()
+            self.placeholder_rows = {}
+            for row in np.flatnonzero(is_placeholder).tolist():
+                self.placeholder_rows.setdefault(format_day(int(days[row])), []).append(row)
         if form.has_date and form.has_clock:
             timestamps = self._convert_to_zone(cells, timestamps)
         seconds, indices = np.unique(timestamps.view(np.int64), return_inverse=True)

@@ -24,7 +24,7 @@ from ..io.cells.number_formats import NUMERIC_MISSING
 from ..io.delimited.tokenizer import Block
 from ..io.table import capitalize_first, quote_cell
 from ..mapping.class_label_mapping import class_key
-from ..mapping.column_request import list_feature_columns
+from ..mapping.column_request import MapCommand, list_feature_columns
 from ..mapping.mapped_table import MappedTable, Recoder
 from ..mapping.unit_conversion import guess_unit_from_range
 from ..profiling.column_types import MIN_CATEGORY_ROWS
@@ -212,8 +212,10 @@ class FeatureBuilder:
                 self._check_missing(block, self._task.columns[k], values)
                 X[:, k] = values
             if isinstance(encoder, DateEncoder):
-                rows = [*encoder.invalid_rows, *encoder.placeholder_rows]
-                self._refuse_unreadable(block, encoder.columns[0].origin, rows, "date")
+                name = encoder.columns[0].origin
+                self._refuse_unreadable(block, name, encoder.invalid_rows, "date")
+                for day, rows in encoder.placeholder_rows.items():
+                    self._refuse_placeholder(block, name, day, rows)
 
     def check_readable(self, block: Block, name: str, values: Floats) -> None:
         """Refuse the rows to predict whose cell in a numeric column is unreadable. In training,
@@ -239,6 +241,17 @@ class FeatureBuilder:
             "correct the cell, or leave it empty to have it imputed",
         )
         self._refused.add((name, "unreadable"), block.lines, np.unique(rows), error)
+
+    def _refuse_placeholder(self, block: Block, name: str, day: str, rows: Sequence[int]) -> None:
+        """Refuse the `rows` to predict whose date is an unmapped placeholder."""
+        if self._refused is None:
+            return
+        command = MapCommand.for_task(self._task.name).format({f"{name}:{day}": day})
+        error = DataError(
+            f"{name} is {day}, which usually stands for a missing date.",
+            f"leave the cell empty to have it imputed; or, if the model reads it as a date, run {command}",
+        )
+        self._refused.add((name, "placeholder"), block.lines, np.array(rows), error)
 
     def _parse_numbers(self, block: Block, column: Column) -> Floats:
         values, invalid = self._mapped.parse_numbers(block, column.name)

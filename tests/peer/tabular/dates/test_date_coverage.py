@@ -252,6 +252,20 @@ def test_placeholder_in_a_new_row_gets_no_prediction_unless_it_is_mapped(make_ta
     assert list_refused({"time:1900-01-01": "1900-01-01"}) == [4]
 
 
+def test_refusal_of_a_placeholder_advises_a_mapping_that_predicts_it(make_task, make_file):
+    task = make_task(columns=make_date_columns("time", ["years"], (), is_gappy=True))
+    source = make_file(format_table([*STAYS, "9999-12-31"]))
+
+    def find_error(mapping):
+        refused = RefusedRows()
+        table = open_to_predict(task, source, mapping)
+        list(PredictionInput(task, table, mapping, refused=refused).encode_blocks())
+        return refused.error
+
+    key, meaning = find_error({}).next.split()[-1].split("=")
+    assert find_error({key: meaning}) is None
+
+
 def test_one_answer_settles_a_distant_period(make_task, make_file):
     task = make_task(columns=make_date_columns("time", ["years"], (), is_gappy=True))
     pilot = [f"2005-03-{day:02}" for day in range(1, 11)]
