@@ -506,6 +506,7 @@ class Participation:
         return self._adopt_rows(result, event.arrays, now) + notices
 
     def _adopt_rows(self, opened: RowsOpened, arrays: Arrays, now: float) -> list[Action]:
+        has_shrunk = opened.train_rows < self.rows.n_train
         self.rows.adopt(opened)
         self.scoring.is_due = True
         self.versions.history.index.scores.clear()
@@ -520,14 +521,14 @@ class Participation:
             rows = max(round(float(arrays["rows"])), 1)
         records += self.refit.on_rows_loaded(arrays, now, has_ended=self.sharing.has_ended(now))
         own = drop_row_fingerprints(arrays)
-        if not (self.sharing.has_ended(now) and self._keeps_lone_model(own)):
+        if has_shrunk or not (self.sharing.has_ended(now) and self._keeps_lone_model(own)):
             for part in self.parts.values():
                 records += part.on_data_loaded(own, rows, now)
         return [Persist(tuple(records)), notice] if records else [notice]
 
     def _keeps_lone_model(self, own: Arrays) -> bool:
         """Return True if an ended task has a model of this device alone, which other rows must not
-        replace. A file that has shrunk does replace it, so that deleted rows leave the model.
+        replace. A file with fewer rows does replace it, so that deleted rows leave the model.
         """
         result = self.statistics.result
         if result is None or has_several_peers(result.facts["peers"]):

@@ -49,3 +49,17 @@ def test_deleted_rows_still_leave_the_model(tmp_path, kind):
     network.rewrite(author)
     network.run(60.0)
     assert network.predict(author)[DELETED_GROUP] >= 1.0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["stored", "secure"])
+def test_later_rows_do_not_hide_a_deletion(tmp_path, kind):
+    network, author = train_alone(tmp_path, kind, is_closed=True)
+    network.groups[author] += [ADDED_GROUP] * 2
+    network.rewrite(author)
+    network.run(60.0)
+    assert network.predict(author)[DELETED_GROUP] < 1.0
+    network.groups[author].remove(DELETED_GROUP)
+    network.rewrite(author)
+    network.run(60.0)
+    assert network.predict(author)[DELETED_GROUP] >= 1.0
