@@ -375,7 +375,7 @@ def _read_rows(table: Table, settings: TableSettings, join: JoinRule) -> KeyedTa
                 invalid[name] += len(failures)
                 for row in np.flatnonzero(np.isnan(values)).tolist():
                     cell = cells[row]
-                    if f"{name}:{cell}" not in settings.map and not is_missing_marker(cell):
+                    if not is_missing_marker(name, cell, settings.map):
                         unreadable.setdefault((name, cell), []).append(n_rows + row)
             else:
                 keys = {cell: category_key(cell, table.has_decimal_comma) for cell in set(cells)}

@@ -7,7 +7,7 @@ known one, and a derived column can have a value without its sources.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import compress
 from typing import Final
 
@@ -89,11 +89,16 @@ class MissingInputs:
         return list(dict.fromkeys(each.name for each in columns if self.mark(row, each)[0]))
 
 
-def is_missing_marker(cell: str) -> bool:
-    """Return True if a cell is a word or a code that commonly stands for a missing number."""
+def is_missing_marker(name: str, cell: str, mapping: Mapping[str, str]) -> bool:
+    """Return True if a cell of a column is mapped, or commonly stands for a missing number."""
     text = unwrap_cell(cell)
+    if text.lower() in NUMERIC_MISSING or f"{name}:{cell}" in mapping:
+        return True
     number = parse_formatted_number(text)
-    return text.lower() in NUMERIC_MISSING or (number is not None and number.value in CODES)
+    if number is None:
+        return False
+    # The answer to a doubt names -127, where a logger writes -127.00.
+    return number.value in CODES or f"{name}:{number.value:.15g}" in mapping
 
 
 def count_unreadable(mapped: MappedTable, block: Block, name: str, values: Floats) -> Counter[str]:
@@ -105,6 +110,6 @@ def count_unreadable(mapped: MappedTable, block: Block, name: str, values: Float
         return Counter()
     counts = Counter(compress(mapped.get_cells(block, name), is_missing.tolist()))
     for cell in list(counts):
-        if is_missing_marker(cell) or f"{name}:{cell}" in mapped.mapping:
+        if is_missing_marker(name, cell, mapped.mapping):
             del counts[cell]
     return counts

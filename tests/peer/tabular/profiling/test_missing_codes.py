@@ -10,9 +10,10 @@ import pytest
 from chinwag import GossipRegressor
 from peer.learning.errors import DataError
 from peer.tabular.io.delimited import tokenizer
-from peer.tabular.loader import read_rows
+from peer.tabular.loader import PredictionInput, open_to_predict, read_rows
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
 from peer.tabular.profiling.missing_codes import MissingCodeDetector
+from peer.tabular.refused_rows import RefusedRows
 from peer.text.reading_doubt import list_doubts
 from protocol.cards.tasks import Column
 from tests.feature_arrays import read_features
@@ -114,3 +115,14 @@ def test_local_fit_on_an_array_uses_a_code_as_it_is_and_warns(code):
     X[::5, 1] = code
     with pytest.warns(UserWarning, match=rf"\(column 1: {code:g}\)"):
         GossipRegressor().fit(X, y)
+
+
+def test_mapped_code_is_imputed_in_any_spelling(make_task, make_file):
+    task = make_task(columns=(Column("air", True), Column("door", True)))
+    cells = ["4.50", "-127", "-127.00", "4.5x", *["5.25"] * 20]
+    source = make_file("air,door\n" + "".join(f"{cell},1\n" for cell in cells))
+    mapping = {"air:-127": "NA"}
+    refused = RefusedRows()
+    table = open_to_predict(task, source, mapping)
+    list(PredictionInput(task, table, mapping, refused=refused).encode_blocks())
+    assert refused.lines == {5}
