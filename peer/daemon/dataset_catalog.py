@@ -370,6 +370,7 @@ class DatasetCatalog:
                 dataset.is_removed = True
                 dataset.is_kept = False
                 dataset.mapping = SavedMapping()
+                dataset.headers = {}  # A supposed header may be a person's row.
                 dataset.split_by = None
                 dataset.split_time = None
 

@@ -5,6 +5,9 @@ import shlex
 import pytest
 
 from chinwag import main
+from peer.daemon.data_sources import DataSources
+from peer.daemon.dataset_catalog import DatasetCatalog
+from peer.home.config import Config, Home, PeerTable
 from peer.home.datasets import DatasetRegistry
 from peer.learning.errors import DataError
 from peer.tabular.io.table import read_table
@@ -137,3 +140,14 @@ def test_advised_command_clears_or_confirms_the_option(tmp_path, answer, columns
         with pytest.raises(DataError) as caught:
             count_rows(home, source)
         assert "--data" in caught.value.next
+
+
+def test_removed_dataset_keeps_no_checksum_of_its_first_row(tmp_path, monkeypatch):
+    home, _, source = register(tmp_path, NAMES, ROWS)
+    dataset = DatasetRegistry(home).find(source)
+    [checksum, *_] = dataset.headers[NAMES][-1]
+    assert str(checksum) in (home / "datasets.json").read_text()
+    monkeypatch.setattr(DatasetCatalog, "require_unused", lambda catalog, dataset: None)
+    sources = DataSources(Home(home), Config(peer=PeerTable(name="ada")))
+    DatasetCatalog(Home(home), sources, None, None, None).remove(dataset.name)
+    assert str(checksum) not in (home / "datasets.json").read_text()
