@@ -198,3 +198,14 @@ def test_value_far_beyond_the_training_rows_gets_no_prediction(owners):
     assert "off by" not in ada.read(".answer")
     ada.page.get_by_label("area", exact=True).fill("6000")
     ada.sees("No prediction.")
+
+
+def test_outlier_is_predicted_anyway_beside_a_text_column(owners):
+    ada = owners[0]
+    homes = make_houses(31).assign(heating=lambda rows: np.resize(["gas", "oil"], len(rows)))
+    data = ["--data", str(ada.write("homes.csv", homes)), "--yes"]
+    ada.type("task", "new", "homes", "--target", "price", "--privacy", "open", *data)
+    ada.wait_for_model("homes", 1)
+    assert predict(ada, "homes", area=50_000, age=20, rooms=3) is None
+    ada.click("The value is real: predict anyway")
+    ada.sees("it may be far off")

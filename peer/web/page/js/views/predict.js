@@ -95,7 +95,8 @@ function renderForm(schema, reloadForm) {
 		lastText = output;
 	};
 	const showPrediction = async () => {
-		const question = { values, keep_outliers: keepsOutliers ? Object.keys(values) : [] };
+		const numbers = schema.columns.filter(({ kind }) => kind === "number").map(({ name }) => name);
+		const question = { values, keep_outliers: keepsOutliers ? numbers : [] };
 		// The page's own status is not reloaded while the user types, and another device may have joined meanwhile.
 		const [output, { tasks }] = await Promise.all([post(`/predict/${schema.id}`, question), get("/status")]);
 		const task = tasks.find(({ id }) => id === schema.id) ?? tasks.find(({ name }) => name === schema.name);
