@@ -176,7 +176,8 @@ class CommandOutput:
     def note(self, line: str) -> None:
         """Print a progress message to stderr unless --quiet is set."""
         if not self.settings.is_quiet:
-            click.echo(escape_unprintable(self.settings.adapt_message(line)), err=True)
+            # A spinner replaces this stream to print above itself. `err=True` would bypass it.
+            click.echo(escape_unprintable(self.settings.adapt_message(line)), sys.stderr)
 
     def console(self) -> Console:
         """Create a rich console. The import takes 100 ms, so it is deferred until a command needs
