@@ -47,12 +47,12 @@ allow_option = click.option(
 trees_option = click.option(
     "--trees",
     is_flag=True,
-    help="With --allow, also accept boosted trees and k-means, which can reveal rows.",
+    help="With standing consent, also accept boosted trees and k-means, which can reveal rows.",
 )
 exact_answers_option = click.option(
     "--exact-answers",
     is_flag=True,
-    help="With --allow, also accept exact studies and tasks with formulas, which can reveal rows.",
+    help="With standing consent, also accept exact studies and tasks with formulas, which can reveal rows.",
 )
 
 

@@ -157,6 +157,7 @@ def setup(
     from ...home.datasets import DatasetRegistry
     from ...home.own_devices import UPDATES, record_own_devices
     from ...links.join_client import parse_inviter_addresses, parse_link
+    from ...tabular.profiling.column_profile import MAP_COMMAND
 
     out = get_output()
     if link and devices is not None:
@@ -174,7 +175,8 @@ def setup(
     if is_mine and updates not in (None, UPDATES):
         raise click.UsageError(f"--mine contradicts --updates {updates}.")
     limits = GrantLimits(trees=trees, exact_answers=exact_answers, exact_times=exact_times, use=use)
-    check_consent_options(out, limits, allow=allow, will_ask=bool(link) and not is_sure)
+    will_ask = allow and bool(link) and not is_sure
+    check_consent_options(out, limits, allow=allow or is_mine, will_ask=will_ask)
     text = "".join(link)  # A terminal or mail client may have wrapped the link.
     invite = parse_link(text, "join") if link else None
     if invite is not None:
@@ -209,6 +211,9 @@ def setup(
         lines = data_lines
     elif invite is not None:
         del lines[0]  # It names an id that joining replaces.
+    if invite is not None:
+        # A joining device creates no task, so it answers a doubt here.
+        lines = [line.replace(MAP_COMMAND, "repeat this command with --map") for line in lines]
     out.print_info(*lines)
     control = ensure_daemon(out, Home(out.home))
     routes.RELOAD.call(control)  # A daemon that was running already must adopt a new name.

@@ -38,6 +38,7 @@ RECOVERY_LINK = invite_link(
         (("setup", LINK, "--devices", "3"), "only to the first device"),
         (("setup", "--allow"), "needs LINK"),
         (("setup", LINK, "--mine"), "--mine needs --data"),
+        (("setup", LINK, "--mine", "--trees", "--exact-answers"), "--mine needs --data"),
         (("setup", "--mine", "--updates", "batched"), "contradicts"),
         (("invite", "--list", "--devices", "3"), "no other options"),
     ],
