@@ -140,7 +140,8 @@ def load_saved_task(
         raise ControlError(
             f"There is no task {name!r} here; there are: {names}.", "chinwag task list", Exit.USAGE
         )
-    raise ControlError(f"More than one task matches: {names}.", "name one with --task", Exit.USAGE)
+    remedy = "name one, with --task for predict and evaluate, and otherwise as the argument TASK"
+    raise ControlError(f"More than one task matches: {names}.", remedy, Exit.USAGE)
 
 
 def _narrow_namesakes(

@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 
 def read_served(task: TaskStatus) -> Served:
-    """Return the record of a task with a built-in model.
+    """Return the record of a task's served model.
 
-    A daemon that has run since before the upgrade sends none. The main fields are then inferred
-    from its flags, which can call a model converged just before it changes.
+    A custom or unsupported task has none. The main fields are then inferred from its flags, which
+    can call a model converged just before it changes.
     """
     if task.served:
         return task.served

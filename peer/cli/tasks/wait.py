@@ -170,8 +170,9 @@ def list_notes(task: TaskStatus) -> list[str]:
     """Return the limits of a converged model: what it awaits, lacks or cannot erase."""
     served = read_served(task)
     notes = [*_list_reasons(task), OWN_ROWS_NOTES.get(served.own_rows), task.notice]
-    if task.model_history and task.model_history.is_notable:
-        notes.append(task.model_history.summary)
+    history = task.model_history
+    if history and history.is_notable and (history.summary or "") not in (task.notice or ""):
+        notes.append(history.summary)
     if task.coverage:
         notes.append(task.coverage.summary)
     if served.may_hold_removed_rows:

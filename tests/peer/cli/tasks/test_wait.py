@@ -35,7 +35,14 @@ def test_limits_of_a_converged_model_are_noted(sample, served, note):
     assert note not in wait.list_notes(make_status(sample))
 
 
-def test_daemon_of_an_earlier_release_is_judged_by_its_flags(sample):
+@pytest.mark.parametrize("notice", [None, "Version 1 is pinned. To serve the newest: …"])
+def test_pin_is_noted_once(sample, notice):
+    history = {"is_notable": True, "summary": "Version 1 is pinned."}
+    task = view_response(sample.task(served=CONVERGED, model_history=history, notice=notice))
+    assert wait.list_notes(task) == [notice or history["summary"]]
+
+
+def test_task_without_a_record_is_judged_by_its_flags(sample):
     assert wait.find_obstacle(view_response(sample.task()), 2) is None
     assert wait.find_obstacle(view_response(sample.task(training_progress=0.04)), 2)
 
