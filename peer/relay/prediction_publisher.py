@@ -234,6 +234,7 @@ class _TaskPublisher:
         """The data version and model status from which the latest prediction was made."""
         self._is_discovery_due = False
         self._read_again = 0.0
+        self._read_duration_s = 0.0
         self._units: dict[str, str | None] | None = None
         """The unit of each series of a forecast that has several, or None until there is a
         forecast.
@@ -449,7 +450,10 @@ class _TaskPublisher:
             return False
         result = await self._owner.run_job(self._task, PredictNewest(source, mapping, is_growing))
         ended = time.monotonic()
-        self._read_again = ended + (ended - began) / MAX_READ_TIME_FRACTION
+        # A single slow answer may have waited for the worker, as after a restart.
+        usual_duration_s = min(ended - began, self._read_duration_s)
+        self._read_duration_s = ended - began
+        self._read_again = ended + usual_duration_s / MAX_READ_TIME_FRACTION
         self._basis = basis
         self._latest.update(result, time.time())
         return True
