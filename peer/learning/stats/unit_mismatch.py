@@ -85,8 +85,12 @@ def describe_unit_mismatch(
         if others is not None:
             columns[name] = [Scale(*own_moments[1:, index].tolist()), others]
     own_classes = _sum_by_class(task, own)
-    other_classes = _sum_by_class(task, pooled) - own_classes
-    rules = _choose_rules(task, columns, [own_classes, other_classes])
+    pooled_classes = _sum_by_class(task, pooled)
+    if not own_classes.size:  # This device lacks the target.
+        own_classes = np.zeros_like(pooled_classes)
+    if not pooled_classes.size:
+        pooled_classes = own_classes
+    rules = _choose_rules(task, columns, [own_classes, pooled_classes - own_classes])
     clauses = {}
     for name, (scale, others) in columns.items():
         if ignores_spread and _differ_in_spread_only(columns[name]):

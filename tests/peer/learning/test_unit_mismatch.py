@@ -7,6 +7,7 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.stats.scale_comparison import Scale, are_distant, suggest_other_unit
 from peer.learning.stats.unit_mismatch import describe_distant_devices, describe_unit_mismatch
+from protocol.cards.multi_model_tasks import draft_submodels
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.model_registry import KINDS
@@ -172,3 +173,24 @@ def test_status_of_a_secure_task_tells_classes_from_units(model, options, classe
     simulation.run()
     (status,) = simulation.hosts[0].node.status(START + 60.0)["tasks"]
     assert ("weight averages" in (status["notice"] or "")) == (factor != 1.0)
+
+
+def test_device_without_the_first_target_has_a_status():
+    columns = (Column("weight", True), Column("size", True))
+    single = draft_task(columns, Target("ripe", ("no", "yes")), "lda", **SECURE)
+    task = draft_submodels(single, extra_targets=(Target("price", ()),))
+    rng = np.random.default_rng(0)
+    peers = []
+    for name in "abcdef":
+        X = rng.normal(1, 0.1, (60, 2))
+        targets = np.column_stack([rng.integers(2, size=60), X[:, 1]])
+        y = targets[:, 0].astype(np.int64)
+        if name in "abc":
+            targets[:, 0] = np.nan
+        peers.append(PeerPlan(name, Rows(X, y, targets=targets)))
+    world = World(tuple(peers), peers[-1].rows, card=task, seconds=60.0, sample_every_s=0.0)
+    simulation = Simulation(world, 1)
+    simulation.run()
+    (status,) = simulation.hosts[0].node.status(START + 60.0)["tasks"]
+    assert status["served"]["origin"] == "joint"
+    assert status["notice"] is None
