@@ -10,10 +10,9 @@ from .test_task_lifecycle import sites, wait_for, wait_for_task, write_site  # n
 
 NOTEBOOK = """
 import sys, pandas as pd
-from chinwag import GossipClassifier, Network
+from chinwag import accept
 frame = pd.read_csv(sys.argv[2])
-model = GossipClassifier(network=Network.task("risk", sys.argv[1]), timeout_s=0.1, verbose=False)
-model.fit(frame.drop(columns=["outcome", "dose"]), frame.outcome)
+accept("risk", frame.drop(columns=["outcome", "dose"]), frame.outcome, home=sys.argv[1])
 """
 
 

@@ -117,6 +117,7 @@ FIT_SCRIPT = """
 import sys, pandas, chinwag
 table = pandas.read_csv(sys.argv[1])
 X, y = table.filter(regex="^(?!target)"), table.reindex(columns=["target 2", "target 1"])
+chinwag.accept("multi", X, y, home=sys.argv[2])
 model = chinwag.GossipClassifier(network=chinwag.Network.task("multi", sys.argv[2]), timeout_s=200).fit(X, y)
 print([round(each.about["peers"]) for each in model.target_models_], model.predict(X).shape == y.shape)
 """
