@@ -19,6 +19,7 @@ import msgspec
 from chinwag import _COMMANDS
 from peer.cli.root_command import chinwag
 from peer.home.config import TABLES, ControlTable, PeerTable, RowsTable, TaskTable
+from peer.home.toml import list_settings
 from peer.terminal.output import GlobalOptions
 from peer.text.errors import Exit
 
@@ -218,7 +219,7 @@ def render_configuration() -> Iterator[str]:
         yield from (f"## `{heading}`", introduction)
         yield render_table(
             ("Key", "Type", "Default", "Description"),
-            map(describe_setting, msgspec.structs.fields(table)),
+            map(describe_setting, list_settings(table)),
         )
 
 

@@ -28,6 +28,7 @@ from ..home.config import (
     load_config,
     save_config,
 )
+from ..home.default_variants import load_auto_tasks
 from ..home.served_files import delete_served_files
 from ..home.threshold_classes import load_threshold_classes, save_threshold_class
 from ..learning.trees.privacy_limits import TreeLimits
@@ -54,7 +55,7 @@ class DataSources:
     ) -> None:
         self._home = home
         self.config = config
-        self._parsed: tuple[bytes | None, Config] = None, config
+        self._parsed: tuple[tuple[bytes, set[str]] | None, Config] = None, config
         self.list_former = list_former
         """Returns a task's earlier revisions, whose data settings it inherits."""
 
@@ -302,7 +303,8 @@ class DataSources:
         try:
             # Every poll asks once per task, so parsing each time would be quadratic in the number
             # of tasks.
-            if (content := self._home.config.read_bytes()) != self._parsed[0]:
+            content = self._home.config.read_bytes(), load_auto_tasks(self._home.path)
+            if content != self._parsed[0]:
                 self._parsed = content, load_config(self._home)
             return self._parsed[1]
         except ConfigError, OSError:

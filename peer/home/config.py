@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import tomllib
 from collections.abc import Mapping
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, ClassVar, Final, Literal
 
 import msgspec
 from msgspec import Meta
@@ -22,6 +22,7 @@ from protocol.wire import Text, WireError
 from ..text.user_messages import NO_PEER
 from . import toml
 from .atomic_files import make_private_folder, write_atomic
+from .default_variants import load_auto_tasks, save_auto_tasks
 from .identity_files import KEY as KEY
 from .identity_files import ROOT as ROOT
 from .identity_files import install_staged_identity as install_staged_identity
@@ -144,6 +145,8 @@ class TaskTable(toml.Table, frozen=True):
     `map` maps the task's column names to the file's.
     """
 
+    stored_elsewhere: ClassVar[tuple[str, ...]] = ("default_use",)
+
     source: Annotated[str | None, Meta(description="data file for this task; overrides [rows]")] = (
         None
     )
@@ -182,10 +185,8 @@ class TaskTable(toml.Table, frozen=True):
         Literal["shared", "personalized", "local", "best", "auto"] | None,
         Meta(description="model that this device serves and exports"),
     ] = None
-    default_use: Annotated[
-        Literal["shared", "auto"],
-        Meta(description="model that this device serves if use is not set"),
-    ] = "shared"
+    default_use: Literal["shared", "auto"] = "shared"
+    """The model that is served if `use` is not set. `default_variants.py` stores it."""
     serves_mixture: Annotated[
         bool, Meta(description="whether a forecast task of version 0.5 serves the mixture here")
     ] = False
@@ -290,7 +291,7 @@ def load_config(home: Home) -> Config:
     except OSError as error:
         raise ConfigError(f"{home.config} cannot be read: {error.strerror}.") from None
     try:
-        return _parse_config(tomllib.loads(text))
+        return _set_default_use(_parse_config(tomllib.loads(text)), load_auto_tasks(home.path))
     except tomllib.TOMLDecodeError as error:
         hint = r" Put a path with \ in it between 'single quotes'." if "\\" in text else ""
         raise ConfigError(f"{home.config} is not valid TOML: {error}.{hint}") from None
@@ -313,6 +314,9 @@ def save_config(home: Home, config: Config) -> None:
     edited is regenerated.
     """
     make_private_folder(home.path)
+    auto_tasks = {key for key, table in config.tasks.items() if table.default_use == "auto"}
+    save_auto_tasks(home.path, auto_tasks)
+    config = _set_default_use(config, set())
     tables: dict[toml.Path, toml.Table] = {
         ("peer",): config.peer,
         ("rows",): config.rows,
@@ -327,6 +331,14 @@ def save_config(home: Home, config: Config) -> None:
     # The owner may keep the file elsewhere, behind a symbolic link.
     path = home.config.resolve()
     write_atomic(path, (text if round_trips else toml.render_document(tables)).encode())
+
+
+def _set_default_use(config: Config, auto_tasks: set[str]) -> Config:
+    tasks = {
+        key: msgspec.structs.replace(table, default_use="auto" if key in auto_tasks else "shared")
+        for key, table in config.tasks.items()
+    }
+    return msgspec.structs.replace(config, tasks=tasks)
 
 
 def _parse_config(document: Mapping[str, Any]) -> Config:

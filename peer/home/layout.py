@@ -54,6 +54,7 @@ ENTRIES: Final = (
     ),
     HomeEntry("dismissed.json", "dismissed doubts about data", is_moved=True),
     HomeEntry("threshold-classes.json", "the inferred classes of thresholds", is_moved=True),
+    HomeEntry("auto-tasks.json", "the tasks that serve auto by default", is_moved=True),
     HomeEntry("standing-grants.json", "standing consent", is_moved=True),
     HomeEntry("own-devices", "the network in which all devices have one owner", is_moved=True),
     HomeEntry(

@@ -9,23 +9,29 @@ from __future__ import annotations
 import json
 import re
 import tomllib
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from functools import cache
-from typing import Any, Literal, get_args, get_origin
+from typing import Any, ClassVar, Literal, get_args, get_origin
 
 import msgspec
 
 Path = tuple[str, ...]
 """The key path of a table. For example, `[task."a b"]` is ("task", "a b")."""
 
-# msgspec evaluates all annotations on every call.
-_list_fields: Callable[[Any], tuple[msgspec.structs.FieldInfo, ...]] = cache(msgspec.structs.fields)
-
 
 class Table(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Base class for the schema of a TOML configuration section. Field descriptions appear in
     generated comments and error messages.
     """
+
+    stored_elsewhere: ClassVar[tuple[str, ...]] = ()
+
+
+@cache  # msgspec evaluates all annotations on every call.
+def list_settings(kind: type[Table]) -> tuple[msgspec.structs.FieldInfo, ...]:
+    """Return the fields that the file can hold."""
+    fields = msgspec.structs.fields(kind)
+    return tuple(field for field in fields if field.name not in kind.stored_elsewhere)
 
 
 class SettingError(Exception):
@@ -49,7 +55,7 @@ def parse_table[T: Table](path: Path, parsed: Any, kind: type[T]) -> T:
     if not isinstance(parsed, dict):
         sentence = f"{path[-1]}: put {header} on a line of its own, and its settings below."
         raise SettingError(path[:-1], path[-1], sentence)
-    declared = {field.name: field for field in _list_fields(kind)}
+    declared = {field.name: field for field in list_settings(kind)}
     for key in parsed:
         if key not in declared:
             sentence = f"{header} has no setting {key!r}.{suggest_spelling(key, declared)}"
@@ -187,7 +193,7 @@ def render_document(tables: Mapping[Path, Table]) -> str:
     document = tomlkit.document()
     for path, values in tables.items():
         section, explicit = _ensure_table(document, path), msgspec.to_builtins(values)
-        for field in _list_fields(type(values)):
+        for field in list_settings(type(values)):
             if field.name in explicit:
                 section[field.name] = _to_item(explicit[field.name])
             else:

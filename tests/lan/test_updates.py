@@ -2,7 +2,6 @@
 
 import os
 import signal
-import subprocess
 
 import pytest
 
@@ -12,7 +11,7 @@ from peer.software_updates.installation import Installation
 from scenarios.testbed.devices import Device, provision_network, until
 from tests.lan.test_differential_privacy import write_table
 from tests.peer.software_updates.releases import FINGERPRINT, build_bundle, pin_root
-from tests.promises.release import ReleasedHost, from_history
+from tests.promises.release import ReleasedHost, install_previous
 
 DESTROY_STORE = "'peer.cli.update_self_test' in sys.orig_argv and (os.remove(sys.orig_argv[-1] + '/state.db'), os._exit(9))"
 
@@ -136,12 +135,9 @@ def test_crashing_update_is_rolled_back_however_it_was_started(lan, tmp_path, is
     device.chinwag("stop")
 
 
-@pytest.mark.parametrize("commit", ["6a68014a", "eb4defef"], ids=["0.10.0", "0.11.0"])
-def test_earlier_release_starts_and_predicts_on_a_used_home_folder(lan, tmp_path, commit):
-    code = from_history(commit, ("chinwag", "peer", "protocol", "scenarios"))
-    if code is None:
-        pytest.skip("This clone lacks the history.")
-    subprocess.run(["tar", "x", "-C", tmp_path], input=code, check=True)
+def test_previous_release_starts_and_predicts_on_a_used_home_folder(lan, tmp_path):
+    """A rollback runs the previous code on the current data. It serves the shared model."""
+    install_previous(tmp_path)
     device = Device(lan(1).hosts[0], tmp_path / "home")
     provision_network([device])
     device.start()
@@ -151,7 +147,7 @@ def test_earlier_release_starts_and_predicts_on_a_used_home_folder(lan, tmp_path
         "task", "new", "risk", "--data", file, "--target", "ill", "--threshold", "0.3", "--yes"
     )
     until(lambda: "positive" in device.status()["tasks"][0]["serving"], device.status, every_s=1.0)
-    expected = device.chinwag("predict", file).out
+    expected = device.chinwag("predict", file, "--use", "shared").out
     device.stop()
 
     earlier = Device(ReleasedHost(device.host, tmp_path), device.home)

@@ -402,3 +402,12 @@ def test_table_names_match_config_fields() -> None:
     assert {"tasks" if name == "task" else name for name in configuration.TABLES} == set(
         Config.__struct_fields__
     )
+
+
+def test_default_variant_adds_no_key_that_a_rollback_would_refuse(home: Home) -> None:
+    for default in ("auto", "shared"):
+        tasks = {"pumps": TaskTable(default_use=default), "fans": TaskTable(source="fans.csv")}
+        config = Config(peer=PeerTable(name="ada"), tasks=tasks)
+        save_config(home, config)
+        assert load_config(home) == config
+        assert "default_use" not in home.config.read_text()
