@@ -2,8 +2,10 @@
 
 from collections import Counter
 
+import numpy as np
 import pytest
 
+from peer.tabular.dates.date_coverage import DayCounts
 from protocol.conformance.awkward_values import (
     CATEGORIES,
     FULL_ROWS,
@@ -31,6 +33,15 @@ def test_full_table_holds_every_value_and_repeated_rows(seed):
     assert {row["y"] for row in draw_table(seed, FULL_ROWS, LABELS)} == set(LABELS)
     assert max(count_rows(table).values()) >= 3
     assert '"' not in format_table(table)
+
+
+def test_no_date_looks_like_a_placeholder():
+    for seed in range(40):
+        dates = [row["seen"][:10] for row in draw_table(str(seed), FULL_ROWS)]
+        counts = DayCounts()
+        counts.add(np.array(dates, "datetime64[D]").astype(np.int64))
+        placeholders = counts.find_placeholders()
+        assert placeholders.certain == placeholders.doubtful == ()
 
 
 @pytest.mark.parametrize("n_rows", [5, 9, 30, FULL_ROWS - 1, FULL_ROWS, 300])
