@@ -22,6 +22,7 @@ export function formatBytes(n) {
 
 const MIN_DIGITS = 3;
 const MAX_DIGITS = 15; // A double holds no more decimal digits.
+const MAX_COMPUTED_DIGITS = 12; // The later digits of a computed number are rounding errors.
 
 const findExponent = (n) => Math.floor(Math.log10(Math.abs(n)));
 
@@ -36,7 +37,7 @@ function formatDigits(n, digits) {
 export function countDigits(n, resolution) {
 	const integerDigits = findExponent(n) < MAX_DIGITS ? findExponent(n) + 1 : 0;
 	const resolvingDigits = resolution > 0 ? findExponent(n) - findExponent(resolution) + 2 : 0;
-	return Math.min(Math.max(MIN_DIGITS, integerDigits, resolvingDigits), MAX_DIGITS);
+	return Math.max(MIN_DIGITS, integerDigits, Math.min(resolvingDigits, MAX_COMPUTED_DIGITS));
 }
 
 /** Format a computed number. `resolution` is its error, or the spread of the values among which it is shown. */
