@@ -105,7 +105,8 @@ def reordered_segments(t: Trial) -> None:
     with require_broker(t).open_mailbox() as box:
         stream = RelayedTlsStream(box, make_tls_context(t.borrow_member()))
         hello = stream.hello()
-        segments = [hello[k : k + 100] for k in range(0, len(hello), 100)]
+        size = 1 + len(hello) // (WINDOW // 2)  # The segments must fit into the target's window.
+        segments = [hello[k : k + size] for k in range(0, len(hello), size)]
         for number, piece in reversed(list(enumerate(segments))):
             for _ in range(2):
                 box.send_envelope(EnvelopeType.PIECE, stream.name, number, piece)
