@@ -32,7 +32,7 @@ class InterruptedVersions:
 
     def __init__(self, ledger: LedgerState) -> None:
         self._ledger = ledger
-        self._first_seen: dict[bytes, float] = {}
+        self._voidable_since: dict[bytes, float] = {}
 
     def resolve(self, dataset: DatasetLedger, now: float) -> float:
         """Update a dataset's ledger, and return the time at which to call again."""
@@ -43,10 +43,13 @@ class InterruptedVersions:
         for version in graph.get_versions(self._ledger.context.me + dataset.id):
             if not _is_never_entered(dataset, version) or version.id in record.renounced:
                 continue
-            due = self._first_seen.setdefault(version.id, now) + self._get_delay(version)
+            if not self._can_become_void(version):
+                self._voidable_since.pop(version.id, None)
+                continue
+            due = self._voidable_since.setdefault(version.id, now) + self._get_delay(version)
             if now < due:
                 next_due = min(next_due, due)
-            elif self._can_become_void(version):
+            else:
                 record.renounced.append(version.id)
                 # This keeps the promise never to enter the version.
                 record.highest = max(record.highest, version.number)
@@ -69,15 +72,19 @@ class InterruptedVersions:
     def _can_become_void(self, version: Version) -> bool:
         """Return True if enough members have not entered a version. Otherwise renouncing it would
         only prevent its completion.
+
+        An absent member may have entered it just before it vanished, so it counts only if it has
+        renounced the version.
         """
         graph = self._ledger.graph
         carried = list_carried(self._ledger, version)
-        members = [
-            member
-            for member in graph.get_members(version)
-            if member in graph.accounts and get_owner(member) not in carried
-        ]
-        n_outside = sum(version not in graph.accounts[member].versions for member in members)
+        n_outside = 0
+        for member in graph.get_members(version):
+            account = graph.accounts.get(member)
+            if account is None or get_owner(member) in carried:
+                continue
+            is_known = get_owner(member) in graph.online or version.id in (account.renounced or ())
+            n_outside += is_known and version not in account.versions
         return n_outside >= version.quorum - 1
 
     def _get_delay(self, version: Version) -> float:

@@ -16,6 +16,9 @@ from scenarios.soak import generate_rows, make_secagg_card
 from tests.scenarios.sim.connected_graphs import N_GRAPHS, draw_graph
 
 N_QUICK = 2
+UNANNOUNCED_ENTRY = 57
+"""A seed whose forwarder enters the sum, and restarts before the others learn of that."""
+
 PATIENCE_S = 600.0
 
 
@@ -90,7 +93,7 @@ def check_graph(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(N_QUICK))
+@pytest.mark.parametrize("seed", [*range(N_QUICK), UNANNOUNCED_ENTRY])
 def test_default_task_ends_with_pooled_model(seed):
     check_graph(seed)
 
