@@ -180,6 +180,10 @@ def apply_estimator(estimator, rows):
 def predict_everywhere(network, name, rows, folder):
     author = network.sites[0]
     control = Control.of(network.home)
+    # MQTT and exports follow the served variant only once the owner has named it.
+    [task] = [each for each in control.get("/status")["tasks"] if each["name"] == name]
+    if task["serving"]["use"] == "auto":
+        author("model", "use", name, "auto")
     route = f"/predict/{quote_segment(name)}"
     source = folder / "rows.csv"
     exported = folder / "model.safetensors"
@@ -308,7 +312,8 @@ def test_forecast_refuses_rows_and_agrees_with_its_exported_file(network, tmp_pa
         }
     )
     log.to_csv(source, index=False)
-    author("task", "new", "load", "--data", source, "--forecast", "kw", *OPEN, "--yes")
+    options = ["--forecast", "kw", "--map", "kw: readings=level", *OPEN]
+    author("task", "new", "load", "--data", source, *options, "--yes")
     wait_for_task(author, "load", lambda task: task["peers"])
     author("model", "export", "load", "-o", exported)
 
