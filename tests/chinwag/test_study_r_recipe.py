@@ -21,7 +21,7 @@ cat(length(tables), events)
 
 @pytest.mark.slow
 @pytest.mark.skipif(
-    shutil.which("Rscript") is None, reason="R is missing: apt install r-cran-reticulate"
+    shutil.which("Rscript") is None, reason="R is missing: install conda-forge's r-reticulate"
 )
 def test_recipe_returns_answers_as_data_frames(tmp_path):
     for index, name in enumerate("xyz"):
