@@ -8,6 +8,7 @@ from datetime import timedelta
 from importlib import import_module
 from pathlib import Path
 from time import time as get_unix_time
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -106,6 +107,8 @@ class GossipForecaster(BaseEstimator):
         None  # Older pickles lack these attributes.
     )
     _has_several_series = False
+    _confirmed_kinds: Mapping[str, str] = MappingProxyType({})
+    """The entries of a loaded task's mapping with which its owner has stated a series' kind."""
 
     def __init__(
         self,
@@ -368,6 +371,9 @@ class GossipForecaster(BaseEstimator):
         self._set_model(fit_fleet_model(stored.task, stored.statistics))
         self._layout = FrameLayout(stored.task.columns[0].origin, stored.task.columns[1].name, None)
         self._readings = {}
+        self._confirmed_kinds = {
+            key: kind for key, kind in stored.table.map.items() if key.endswith(KIND_KEY_SUFFIX)
+        }
         if stored.table.source:
             self._load_readings(home, stored.table.source, stored.table.map)
         if self.coef_ is None:
@@ -403,6 +409,7 @@ class GossipForecaster(BaseEstimator):
         self, logs: dict[Any, TimedValues], *, is_fit: bool = False
     ) -> dict[Any, Readings]:
         mapping = {f"{key}{KIND_KEY_SUFFIX}": kind for key, kind in self._list_own_kinds().items()}
+        mapping = mapping or dict(self._confirmed_kinds)
         resampled = {}
         for name, log in logs.items():
             settings = get_settings(self.task_)

@@ -177,13 +177,17 @@ def apply_estimator(estimator, rows):
     return estimator.transform(rows)
 
 
+def name_default_variant(network, name):
+    """Make MQTT and exports follow `auto`, which they do only once the owner has named it."""
+    tasks = Control.of(network.home).get("/status")["tasks"]
+    [task] = [each for each in tasks if each["name"] == name]
+    if task["serving"]["use"] == "auto":
+        network.sites[0]("model", "use", name, "auto")
+
+
 def predict_everywhere(network, name, rows, folder):
     author = network.sites[0]
     control = Control.of(network.home)
-    # MQTT and exports follow the served variant only once the owner has named it.
-    [task] = [each for each in control.get("/status")["tasks"] if each["name"] == name]
-    if task["serving"]["use"] == "auto":
-        author("model", "use", name, "auto")
     route = f"/predict/{quote_segment(name)}"
     source = folder / "rows.csv"
     exported = folder / "model.safetensors"
@@ -227,6 +231,7 @@ def check_interfaces(network, folder, name, model, options, own_options):
             for peer in network.peers[1:]:
                 peer.kill()
             time.sleep(2)
+        name_default_variant(network, name)
         results = predict_everywhere(network, name, rows, folder)
     finally:
         if "robust" in options:
@@ -322,12 +327,11 @@ def test_forecast_refuses_rows_and_agrees_with_its_exported_file(network, tmp_pa
     with pytest.raises(ControlError, match="forecast"):
         Control.of(network.home).post("/predict/load", {"values": {"kw": 1.0}})
     expected = pd.read_csv(io.StringIO(author("forecast", "load").out))["forecast"]
-    for reference in ("load", exported):
-        np.testing.assert_allclose(
-            api.load_model(reference, home=network.home).predict(log)["forecast"],
-            expected,
-            rtol=1e-6,
-        )
+    # The owner's answer about the kind of readings stays on the device.
+    loaded = api.load_model("load", home=network.home)
+    from_file = api.load_model(exported).set_params(readings={"kw": "level"})
+    for forecaster in (loaded, from_file):
+        np.testing.assert_allclose(forecaster.predict(log)["forecast"], expected, rtol=1e-6)
 
 
 def test_waiting_tasks_serve_their_local_models(network, tmp_path):
@@ -353,6 +357,7 @@ def test_waiting_tasks_serve_their_local_models(network, tmp_path):
             name,
             lambda task: task["peers"] == 1 and task["now"] == task["alone"] is not None,
         )
+        name_default_variant(network, name)
         results = predict_everywhere(network, name, make_table(9, 4), tmp_path)
         expected = np.array(results["predict"], dtype=float)
         for interface, result in results.items():
