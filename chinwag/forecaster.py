@@ -408,8 +408,8 @@ class GossipForecaster(BaseEstimator):
     def _resample(
         self, logs: dict[Any, TimedValues], *, is_fit: bool = False
     ) -> dict[Any, Readings]:
-        mapping = {f"{key}{KIND_KEY_SUFFIX}": kind for key, kind in self._list_own_kinds().items()}
-        mapping = mapping or dict(self._confirmed_kinds)
+        own = {f"{key}{KIND_KEY_SUFFIX}": kind for key, kind in self._list_own_kinds().items()}
+        mapping: Mapping[str, str] = own or self._confirmed_kinds
         resampled = {}
         for name, log in logs.items():
             settings = get_settings(self.task_)
