@@ -89,6 +89,8 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     suspect_cells: Sequence[SuspectCell] = ()
     lacks_target: bool = False
     """True if the training rows have no labels for one of several targets."""
+    first_rows_hash: str | None = None
+    """The hash of the statistics of the first training rows, if the job has asked for it."""
 
     def to_json(self) -> dict[str, Any]:
         values = super().to_json()
@@ -97,6 +99,7 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
         del values["lacks_newest_rows"]  # The status lists the device as `unreadable`.
         del values["ignored_columns"]  # A first acceptance adds it to the notes.
         del values["lacks_target"]  # The notes say so, where it matters.
+        del values["first_rows_hash"]  # Only the core compares it.
         del values["train_classes"]  # Only the list of classes shows them.
         for name in ("view", "file_problem", "file_advice", "is_partly_labelled"):
             if values[name] is None:

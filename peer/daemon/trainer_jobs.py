@@ -463,6 +463,7 @@ class TrainerJobs:
         version = await asyncio.to_thread(RowsVersion.observe, table)
         settings = self._build_settings(task, table)
         settings["is_growing"] = is_growing
+        participation = self._node.participations[task]
         job = OpenRows(
             card=self._node.card(task),
             settings=settings,
@@ -470,7 +471,8 @@ class TrainerJobs:
             is_trial=is_trial,
             is_new_source=is_trial and not self._runs_on(task, table),
             former_ids=self._node.lineage.list_former(task),
-            with_fingerprints=self._node.participations[task].earlier_model.is_served,
+            with_fingerprints=participation.earlier_model.is_served,
+            n_first_rows=participation.count_final_lone_rows(self._clock.now()),
         )
         self._reading.add(task)
         try:

@@ -10,10 +10,13 @@ from dataclasses import replace
 
 import numpy as np
 
+from protocol.cards.tasks import Task
+
 from ..home.served_files import FINAL_ROWS, ServedFile
 from ..learning.encoded_dataset import Rows
 from ..learning.holdout import Hashes, distinguish_duplicates
-from ..learning.secagg.row_fingerprints import hash_saved_rows
+from ..learning.local_statistics import converge_locally
+from ..learning.secagg.row_fingerprints import hash_saved_rows, hash_statistics
 from .dataset_split import DatasetSplit
 
 
@@ -31,6 +34,19 @@ def select_final_rows(file: ServedFile, split: DatasetSplit) -> DatasetSplit:
     kept = np.flatnonzero(np.isin(_identify(split.train), hashes))
     folds = None if split.folds is None else split.folds[kept]
     return replace(split, train=split.train.take(kept), folds=folds)
+
+
+def hash_first_rows(task: Task, train: Rows, total_weight: float | None) -> str | None:
+    """Return the hash of the statistics of the first rows whose weights add up to `total_weight`,
+    or None if there are no such rows.
+    """
+    if total_weight is None:
+        return None
+    is_total = np.isclose(np.cumsum(train.weights), total_weight, rtol=1e-9)
+    if not is_total.any():
+        return None
+    first_rows = train.take(slice(int(is_total.argmax()) + 1))
+    return hash_statistics(converge_locally(task, first_rows))
 
 
 def _identify(rows: Rows) -> Hashes:

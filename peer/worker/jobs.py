@@ -88,7 +88,7 @@ from .dataset_registration import (
 from .dataset_split import DatasetSplit, load_split
 from .extension_jobs import run_extension_job
 from .file_inspection import preview_rows, profile_file
-from .final_rows import select_final_rows, store_final_rows
+from .final_rows import hash_first_rows, select_final_rows, store_final_rows
 from .free_memory import release_free_memory
 from .last_reads import OpenedRows, get_last_reads
 from .local_networks import obtain_local_network
@@ -483,6 +483,7 @@ class JobRunner:
             ignored_columns=split.ignored_columns,
             suspect_cells=split.rows.suspect_cells,
             lacks_target=bool(lacking),
+            first_rows_hash=hash_first_rows(task, split.train, job.n_first_rows),
         )
         if task.has_private_sums:
             arrays["version"] = np.array(file_version)

@@ -85,6 +85,8 @@ class OpenRows(Job[RowsOpened], frozen=True, kw_only=True):
     """The task's earlier revisions, newest first."""
     with_fingerprints: bool = False
     """True if the core must notice deleted rows, although the task's own model forgets them."""
+    n_first_rows: float | None = None
+    """The weighted number of rows that the result's `first_rows_hash` covers."""
     freed_ids: Sequence[bytes] = ()
     """The tasks whose rows are freed before the read, so that no table is in memory twice."""
     earlier: EarlierRead | None = None

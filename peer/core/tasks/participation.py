@@ -21,6 +21,7 @@ from protocol.tensors import Arrays
 
 from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
+from ...learning.secagg.row_fingerprints import hash_statistics
 from ...learning.stats.sufficient_statistics import has_several_peers
 from ..events import Action, Notify, Persist, TaskId, Trained
 from ..gossip.state.gossip_average import EPOCH_S
@@ -506,7 +507,6 @@ class Participation:
         return self._adopt_rows(result, event.arrays, now) + notices
 
     def _adopt_rows(self, opened: RowsOpened, arrays: Arrays, now: float) -> list[Action]:
-        has_shrunk = opened.train_rows < self.rows.n_train
         self.rows.adopt(opened)
         self.scoring.is_due = True
         self.versions.history.index.scores.clear()
@@ -521,21 +521,32 @@ class Participation:
             rows = max(round(float(arrays["rows"])), 1)
         records += self.refit.on_rows_loaded(arrays, now, has_ended=self.sharing.has_ended(now))
         own = drop_row_fingerprints(arrays)
-        if has_shrunk or not (self.sharing.has_ended(now) and self._keeps_lone_model(own)):
+        if not self._keeps_lone_model(opened, now):
             for part in self.parts.values():
                 records += part.on_data_loaded(own, rows, now)
         return [Persist(tuple(records)), notice] if records else [notice]
 
-    def _keeps_lone_model(self, own: Arrays) -> bool:
-        """Return True if an ended task has a model of this device alone, which other rows must not
-        replace. A file with fewer rows does replace it, so that deleted rows leave the model.
+    def count_final_lone_rows(self, now: float) -> float | None:
+        """Return the weighted number of rows in the model, or None unless the task has ended with a
+        model of this device alone.
         """
         result = self.statistics.result
-        if result is None or has_several_peers(result.facts["peers"]):
+        if not self.sharing.has_ended(now) or result is None or "rows" not in result.arrays:
+            return None
+        if has_several_peers(result.facts["peers"]):
+            return None
+        return float(result.arrays["rows"])
+
+    def _keeps_lone_model(self, opened: RowsOpened, now: float) -> bool:
+        """Return True if the file's first rows still give the final model of this device alone.
+
+        Appended rows must not replace that model, but deleted rows must leave it. A count of the
+        rows would miss a deletion that comes with an addition.
+        """
+        result = self.statistics.result
+        if result is None or self.count_final_lone_rows(now) is None:
             return False
-        if "rows" not in own or "rows" not in result.arrays:
-            return False
-        return float(own["rows"]) >= float(result.arrays["rows"])
+        return opened.first_rows_hash == hash_statistics(result.arrays)
 
     # Scheduling
 

@@ -159,6 +159,12 @@ def hash_fingerprints(arrays: Arrays) -> bytes:
     return arrays["marks_hash"].astype(np.uint8).tobytes()
 
 
+def hash_statistics(statistics: Arrays) -> str:
+    """Return a hash of the statistics, without the entry that only serves to count the peers."""
+    of_rows = {name: array for name, array in statistics.items() if name != "starter"}
+    return hash_arrays(of_rows).hex()
+
+
 def drop_fingerprints(arrays: Arrays) -> dict[str, Array]:
     """Return the arrays of a contribution with a hash in place of the fingerprints, which take
     eight bytes per row.

@@ -18,6 +18,7 @@ class RevisionTrainer(FileTrainer):
     """Reads the file for any revision of a task, as the daemon asks it to."""
 
     device = None
+    now = 0.0
 
     def build_read(self, task):
         node = self.device.node
@@ -26,9 +27,11 @@ class RevisionTrainer(FileTrainer):
             card=node.card(task),
             former_ids=node.lineage.list_former(task),
             with_fingerprints=node.participations[task].earlier_model.is_served,
+            n_first_rows=node.participations[task].count_final_lone_rows(self.now),
         )
 
     def run(self, request, now):
+        self.now = now
         # The key of a new split is random, and a sequence must be reproducible.
         with patch("secrets.randbits", return_value=self.device.number):
             return super().run(request, now)

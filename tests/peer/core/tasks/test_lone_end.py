@@ -1,5 +1,7 @@
 """A task that ends before any other device has contributed."""
 
+from unittest.mock import patch
+
 import numpy as np
 import pytest
 
@@ -24,7 +26,7 @@ def train_alone(folder, kind, is_closed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", ["stored", "wide", "weights", "secure", "trees"])
+@pytest.mark.parametrize("kind", ["stored", "wide", "weights", "secure", "trees", "targets"])
 @pytest.mark.parametrize("is_closed", [False, True])
 def test_only_a_running_task_learns_new_rows(tmp_path, kind, is_closed):
     network, author = train_alone(tmp_path, kind, is_closed)
@@ -61,5 +63,23 @@ def test_later_rows_do_not_hide_a_deletion(tmp_path, kind):
     assert network.predict(author)[DELETED_GROUP] < 1.0
     network.groups[author].remove(DELETED_GROUP)
     network.rewrite(author)
+    network.run(60.0)
+    assert network.predict(author)[DELETED_GROUP] >= 1.0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["stored", "wide", "secure"])
+@pytest.mark.parametrize("is_off", [False, True])
+def test_rows_added_in_the_same_edit_do_not_hide_a_deletion(tmp_path, kind, is_off):
+    network, author = train_alone(tmp_path, kind, is_closed=True)
+    network.groups[author].remove(DELETED_GROUP)
+    network.groups[author] += [ADDED_GROUP] * 2
+    if is_off:
+        author.power_off(is_silent=False, is_durable=True)
+        with patch.object(network, "report_change"):
+            network.rewrite(author)
+        author.boot()
+    else:
+        network.rewrite(author)
     network.run(60.0)
     assert network.predict(author)[DELETED_GROUP] >= 1.0
