@@ -304,7 +304,9 @@ class SecureIterativeStatistics(SecureStatistics):
         )
 
     def get_publishable_arrays(self, *, is_alone: bool) -> Arrays | None:
-        if is_alone and self.mixed is not None and self.alone is not None:
+        if is_alone and self.mixed is not None:
+            if self.alone is None:
+                return None  # An ended task does not adopt its rows again after a restart.
             return {**self.alone, "starter": self.mixed["starter"]}
         return self.mixed
 

@@ -216,7 +216,9 @@ class IterativeStatistics(StatisticsPart):
         """Return the statistics to build the model from: the running average, or the result of a
         purely local fit if there are no peers. Return None if the model in use should stay.
         """
-        if is_alone and self.mixed is not None and self.alone is not None:
+        if is_alone and self.mixed is not None:
+            if self.alone is None:
+                return None  # An ended task does not adopt its rows again after a restart.
             return {**self.alone, "starter": self.mixed["starter"]}
         if self.needs_refit or self._awaits_absent_device() or self._awaits_new_fit():
             return None

@@ -83,3 +83,19 @@ def test_rows_added_in_the_same_edit_do_not_hide_a_deletion(tmp_path, kind, is_o
         network.rewrite(author)
     network.run(60.0)
     assert network.predict(author)[DELETED_GROUP] >= 1.0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["k-means", "secure-k-means"])
+@pytest.mark.parametrize("added", [[], [ADDED_GROUP]])
+def test_restart_keeps_the_converged_centres(tmp_path, kind, added):
+    network, author = train_alone(tmp_path, kind, is_closed=True)
+    before = network.predict(author)
+    network.groups[author] += added
+    if added:
+        network.rewrite(author)
+        network.run(60.0)
+    author.power_off(is_silent=False, is_durable=True)
+    author.boot()
+    network.run(60.0)
+    assert np.array_equal(network.predict(author), before)
