@@ -5,9 +5,11 @@ Files are compared by their text and never by name, as in `repeated_files.py`.
 
 from __future__ import annotations
 
+import csv
 import io
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice, takewhile
 from operator import itemgetter
@@ -17,6 +19,7 @@ import numpy as np
 
 from ...profiling.column_types import IDENTIFIER_NAME
 from ..cells.cell_type_detection import CellKind
+from ..delimited.quoted_cells import split_line
 from ..growing_file_reader import open_prefix
 from ..text_table import Table
 from .repeated_files import MAX_COMPARED, MIN_ROWS, Repetition
@@ -96,12 +99,10 @@ def _match_records(copy: Table, rows: dict[int, str], others: Sequence[str]) -> 
     """Return the lines of the `rows` that are among `others`, provided that both files have nearly
     the same distinct rows for the times or identifiers that they share.
     """
-    assert copy.dialect is not None
-    separator = copy.dialect.separator
     places = _list_key_places(copy)
 
     def get_key(row: str) -> tuple[str, ...]:
-        return tuple(cell for place, cell in enumerate(row.split(separator)) if place in places)
+        return tuple(cell for place, cell in enumerate(_split_row(copy, row)) if place in places)
 
     keys = set(map(get_key, rows.values())).intersection(map(get_key, others))
     ours = [row for row in rows.values() if get_key(row) in keys]
@@ -189,20 +190,19 @@ def _compare_column_events(
     """Yield for each mostly idle column whether `rows` have events that `others` lack, and the
     reverse. An event is a row with another value than the column's usual one.
     """
-    assert copy.dialect is not None
     keys = _list_key_places(copy)
     if not keys:
         return
-    separator = copy.dialect.separator
+    width = len(copy.names)
     identify = itemgetter(*keys)
 
     def split_rows(lines: Iterable[str]) -> Iterator[list[str]]:
-        records = (line.split(separator) for line in lines)
-        return (cells for cells in records if len(cells) >= len(copy.names))
+        records = (_split_row(copy, line) for line in lines)
+        return (cells[:width] for cells in records if len(cells) >= width)
 
     sample = list(split_rows(rows[:: 1 + len(rows) // MAX_SAMPLED_ROWS]))
     idle = {}
-    for place, column in enumerate(zip(*sample, strict=False)):
+    for place, column in enumerate(zip(*sample, strict=True)):
         [(value, count)] = Counter(column).most_common(1)
         if 2 * count > len(column):
             idle[place] = value
@@ -225,14 +225,27 @@ def _compare_column_events(
 
 def _make_value_reader(table: Table) -> Callable[[str], tuple[str, ...]]:
     """Return a function that gives the cells of a row, apart from its times and identifiers."""
-    assert table.dialect is not None
-    separator = table.dialect.separator
     keys = _list_key_places(table)
 
     def read_values(row: str) -> tuple[str, ...]:
-        return tuple(cell for place, cell in enumerate(row.split(separator)) if place not in keys)
+        cells = _split_row(table, row)
+        return tuple(cell for place, cell in enumerate(cells) if place not in keys)
 
     return read_values
+
+
+def _split_row(table: Table, row: str) -> list[str]:
+    """Return the cells of a line from `_iter_rows`. A quoted cell may contain the delimiter."""
+    assert table.dialect is not None
+    separator = table.dialect.separator
+    cells = split_line(row, separator)
+    if '"' in row:
+        with suppress(csv.Error):  # A cell may exceed the limit of the module.
+            cells = next(csv.reader([row], delimiter=separator, skipinitialspace=True))
+    if row and separator == "\t":
+        # The tabs before empty last cells were stripped with the line end.
+        cells += [""] * (len(table.names) - len(cells))
+    return cells
 
 
 def _has_times(table: Table) -> bool:

@@ -199,6 +199,25 @@ def test_monthly_snapshots_of_the_same_customers_are_all_read(tmp_path):
     assert read(tmp_path)[0] == 870
 
 
+@pytest.mark.parametrize(("separator", "text"), [(",", '"Doe, {}"'), ("\t", "Doe {}")])
+def test_snapshots_are_all_read_despite_quoted_and_empty_cells(tmp_path, separator, text):
+    def format_row(k, has_churned):
+        name = text.format(k) if k % 3 else f"Roe {k}"
+        return separator.join([str(k), name, str(20 + k % 50), "yes" * has_churned]) + "\n"
+
+    months = [[format_row(k, k < first + 10) for k in range(first, 300)] for first in (0, 10, 20)]
+    header = separator.join(["customer_id", "name", "age", "churned"])
+    write_shuffled(tmp_path, f"{header}\n", months)
+    assert read(tmp_path)[0] == 870
+
+
+def test_overlap_is_read_once_if_nearly_all_rows_quote_a_delimiter(tmp_path):
+    rows = [f'{k},"Doe, {k}",{int(k % 40 == 0)}\n' for k in range(3000)]
+    rows[1501] = "1501,Roe,0\n"
+    write_exports(tmp_path, ["customer_id,name,churned\n", *rows], [(0, 2500), (1000, 3000)])
+    assert read(tmp_path)[0] == 3000
+
+
 @pytest.mark.parametrize("start", [0, 48])
 @pytest.mark.parametrize(
     ("alarms", "is_overlap"),
