@@ -34,6 +34,7 @@ from ..home.dataset_mappings import (
 from ..home.datasets import (
     Dataset,
     DatasetRegistry,
+    StoredEncoding,
     find_by_reference,
     find_by_source,
     find_successor,
@@ -371,6 +372,7 @@ class DatasetCatalog:
                 dataset.is_kept = False
                 dataset.mapping = SavedMapping()
                 dataset.headers = {}  # A supposed header may be a person's row.
+                dataset.encoding = StoredEncoding()  # Its checksums may be those of names.
                 dataset.split_by = None
                 dataset.split_time = None
 

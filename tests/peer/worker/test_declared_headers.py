@@ -151,3 +151,17 @@ def test_removed_dataset_keeps_no_checksum_of_its_first_row(tmp_path, monkeypatc
     sources = DataSources(Home(home), Config(peer=PeerTable(name="ada")))
     DatasetCatalog(Home(home), sources, None, None, None).remove(dataset.name)
     assert str(checksum) not in (home / "datasets.json").read_text()
+
+
+def test_removed_dataset_keeps_no_checksum_of_its_cells(tmp_path, monkeypatch):
+    home = tmp_path / "home"
+    path = tmp_path / "owners.csv"
+    path.write_text("name,age\nMüller,41\nRoe,37\n", encoding="utf-8")
+    register_source(home, str(path))
+    dataset = DatasetRegistry(home).find(str(path))
+    [checksum] = dataset.encoding.checksums
+    assert str(checksum) in (home / "datasets.json").read_text()
+    monkeypatch.setattr(DatasetCatalog, "require_unused", lambda catalog, dataset: None)
+    sources = DataSources(Home(home), Config(peer=PeerTable(name="ada")))
+    DatasetCatalog(Home(home), sources, None, None, None).remove(dataset.name)
+    assert str(checksum) not in (home / "datasets.json").read_text()
