@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from msgspec import Struct
+from msgspec import Struct, structs
 from numpy.typing import NDArray
 
 from protocol.vertical import MAX_EVALUATION_ROWS
@@ -37,6 +37,7 @@ from .unusable_values import (
     describe_unusable_values,
     find_spans,
     mark_distant_rows,
+    restore_extremes,
     summarize_column,
 )
 
@@ -97,7 +98,9 @@ class Party:
         return IdentifierLedger(self._root, self.task)
 
     def read_encoding(self) -> Encoding:
-        return self.files.read("encoding", Encoding)
+        encoding = self.files.read("encoding", Encoding)
+        summaries = restore_extremes(encoding.features, encoding.dropped, encoding.summaries)
+        return structs.replace(encoding, summaries=summaries)
 
     def read_table(self) -> KeyedTable:
         """Load this party's table. Raises DataError."""

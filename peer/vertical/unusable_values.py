@@ -6,11 +6,12 @@ They describe the party's own columns, and never leave its device.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import numpy as np
-from msgspec import Struct
+from msgspec import Struct, structs
 from numpy.typing import NDArray
 
 from ..learning.stats.sufficient_statistics import Floats
@@ -26,6 +27,10 @@ MIN_UNIT_RATIO: Final = 10.0
 
 MISSING_DEVIATIONS: Final = 5.0
 """Binomial standard deviations by which the missing values must exceed their expected number."""
+
+
+STORED_RAMP_LABEL: Final = re.compile(r"(.*): (-?[\d.]+(?:e[-+]\d+)?) to (-?[\d.]+(?:e[-+]\d+)?)")
+"""The column and the two ends of a dropped segment, as releases up to 0.15.0 have stored them."""
 
 
 class ColumnSummary(Struct, frozen=True):
@@ -66,6 +71,24 @@ def find_spans(
         low, high = summary.extremes or (segments[0].low, segments[-1].high)
         spans[name] = Ramp(name, low, high, segments[0].median)
     return spans
+
+
+def restore_extremes(
+    features: Sequence[Feature], dropped: Sequence[str], summaries: Mapping[str, ColumnSummary]
+) -> dict[str, ColumnSummary]:
+    """Return the summaries with the extremes that releases up to 0.15.0 did not store.
+
+    Only the labels of its `dropped` segments tell how far a column reaches beyond its features.
+    """
+    restored = dict(summaries)
+    segments = [match for match in map(STORED_RAMP_LABEL.fullmatch, dropped) if match]
+    for name, span in find_spans(features, summaries).items():
+        summary = summaries.get(name, ColumnSummary())
+        ends = [float(end) for match in segments if match[1] == name for end in match.group(2, 3)]
+        if ends and summary.extremes is None:
+            extremes = min(span.low, *ends), max(span.high, *ends)
+            restored[name] = structs.replace(summary, extremes=extremes)
+    return restored
 
 
 def describe_unusable_values(

@@ -4,6 +4,7 @@ The party whose file has the fault contributes the temperature, and the other on
 time joins their rows.
 """
 
+import msgspec
 import numpy as np
 import pytest
 
@@ -167,3 +168,23 @@ def test_training_range_includes_a_dropped_segment_of_a_spline(split_table, part
     table.write(party)
     outputs = table.predict(slice(20, 22)).arrays["outputs"][:, 0]
     assert np.isnan(outputs).tolist() == [True, False]
+
+
+@pytest.mark.parametrize(("party", "column"), [(0, 0), (1, 2)])
+def test_spline_stored_without_extremes_keeps_its_predictions(split_table, party, column):
+    table = split_table(classes=0, rows=500)
+    visits = (np.random.default_rng(0).random(500) < 0.45).astype(float)
+    visits[:12] = [3, 3, 3, 3, 5, 5, 5, 5, 8, 8, 8, 8]
+    table.y += 3.0 * (visits > 0) - table.X[:, column]
+    table.X[:, column] = visits
+    table.tables = [table.write(0), table.write(1)]
+    table.train(OPEN, splines=True)
+    paths = list(table.folder.rglob("encoding"))
+    assert len(paths) == 2
+    for path in paths:
+        encoding = msgspec.msgpack.decode(path.read_bytes())
+        for summary in encoding["summaries"].values():
+            summary.pop("extremes", None)  # Release 0.15.0 did not store them.
+        path.write_bytes(msgspec.msgpack.encode(encoding))
+    outputs = table.predict(slice(12)).arrays["outputs"][:, 0]
+    assert outputs == pytest.approx(table.X[:12].sum(axis=1) - visits[:12] + 3.0, abs=2.0)
