@@ -409,7 +409,6 @@ class GossipForecaster(BaseEstimator):
         self, logs: dict[Any, TimedValues], *, is_fit: bool = False
     ) -> dict[Any, Readings]:
         own = {f"{key}{KIND_KEY_SUFFIX}": kind for key, kind in self._list_own_kinds().items()}
-        mapping: Mapping[str, str] = own or self._confirmed_kinds
         resampled = {}
         for name, log in logs.items():
             settings = get_settings(self.task_)
@@ -417,7 +416,9 @@ class GossipForecaster(BaseEstimator):
             if self._has_several_series:
                 settings = adapt_settings(settings, str(name), series.rpartition(BY)[0])
                 series = str(name)
-            stated_kind = find_stated_kind(mapping, *self._list_names(name))
+            names = self._list_names(name)
+            confirmed_kind = find_stated_kind(self._confirmed_kinds, *names)
+            stated_kind = find_stated_kind(own, *names) or confirmed_kind
             resampled[name] = resample(replace(log, stated_kind=stated_kind), settings, series)
             if is_fit:
                 _require_kind(resampled[name], series if name is None else str(name))

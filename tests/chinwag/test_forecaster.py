@@ -153,6 +153,15 @@ def test_each_series_has_its_own_kind():
     assert (wind["low"] > wind["high"]).all()  # The interval runs clockwise through north.
 
 
+@pytest.mark.slow
+def test_kind_of_one_series_leaves_the_confirmed_kinds_of_the_others():
+    forecaster = GossipForecaster("*", step="1h", readings={"channel_3": "amount"})
+    expected = forecaster.fit(make_weather()).predict(make_weather())
+    forecaster._confirmed_kinds = {"channel_3: readings": "amount"}  # As `load_model` sets it.
+    forecaster.set_params(readings={"rain_gauge_temperature": "level"})
+    pd.testing.assert_frame_equal(forecaster.predict(make_weather()), expected)
+
+
 @pytest.mark.parametrize(
     ("readings", "message"), [({"chanel": "amount"}, "no such series"), ({"*": "sum"}, "not 'sum'")]
 )
