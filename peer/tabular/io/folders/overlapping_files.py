@@ -169,11 +169,14 @@ def _has_other_events(copy: Table, rows: Iterable[str], others: Iterable[str]) -
     """Return True if a file's first `rows` are mostly idle, and otherwise differ from `others`.
 
     The files of two rain gauges agree in nearly every row, but not in the hours with rain. A single
-    idle column counts if each file has events of its own, because corrections go one way.
+    idle column of a log counts if each file has events of its own, because corrections go one way.
+    With identifiers, the events of one file suffice, because snapshots accumulate them.
     """
     read_values = _make_value_reader(copy)
     pairs = list(zip(rows, others, strict=False))
-    if any(map(all, _compare_column_events(copy, *zip(*pairs, strict=True)))):
+    has_identifiers = any(map(IDENTIFIER_NAME.search, copy.names))
+    differs = any if has_identifiers else all
+    if any(map(differs, _compare_column_events(copy, *zip(*pairs, strict=True)))):
         return True
     [(idle, n_idle)] = Counter(read_values(row) for row, _ in pairs).most_common(1)
     if 2 * n_idle <= len(pairs):

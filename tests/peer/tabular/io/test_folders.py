@@ -199,6 +199,21 @@ def test_monthly_snapshots_of_the_same_customers_are_all_read(tmp_path):
     assert read(tmp_path)[0] == 870
 
 
+@pytest.mark.parametrize("has_dates", [False, True])
+@pytest.mark.parametrize("first_customers", [(0, 0, 0), (0, 5, 10)])
+def test_sorted_snapshots_whose_events_only_accumulate_are_all_read(
+    tmp_path, has_dates, first_customers
+):
+    for month, first in enumerate(first_customers):
+        lines = ["customer_id,joined,age,churned\n"]
+        for k in range(first, 300):
+            joined = datetime(2020, 1, 1) + timedelta(days=k)
+            cell = joined.date() if has_dates else joined.month
+            lines.append(f"{k},{cell},{20 + k % 50},{int(29 - month <= k % 30)}\n")
+        (tmp_path / f"month{month}.csv").write_text("".join(lines))
+    assert read(tmp_path)[0] == 900 - sum(first_customers)
+
+
 @pytest.mark.parametrize(("separator", "text"), [(",", '"Doe, {}"'), ("\t", "Doe {}")])
 def test_snapshots_are_all_read_despite_quoted_and_empty_cells(tmp_path, separator, text):
     def format_row(k, has_churned):
