@@ -546,7 +546,10 @@ class Participation:
         result = self.statistics.result
         if result is None or self.count_final_lone_rows(now) is None:
             return False
-        return opened.first_rows_hash == hash_statistics(result.arrays)
+        # An average that has followed a changing file differs from the input by rounding. The
+        # result of an iterative model has no input of the same form.
+        candidates = (result.arrays, self.statistics.own or {})
+        return opened.first_rows_hash in map(hash_statistics, candidates)
 
     # Scheduling
 

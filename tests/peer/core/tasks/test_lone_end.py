@@ -44,6 +44,28 @@ def test_only_a_running_task_learns_new_rows(tmp_path, kind, is_closed):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("kind", ["stored", "wide", "weights", "secure", "k-means"])
+def test_model_of_a_file_that_grew_before_the_end_stays_too(tmp_path, kind):
+    network, author = train_alone(tmp_path, kind, is_closed=False)
+    for group in (1, 2, 3):
+        network.groups[author].append(group)
+        network.rewrite(author)
+        network.run(60.0)
+    author.feed(ev.ExtensionCommand(NOTICES, "close", {"task": network.id}))
+    network.run(1.0)
+    before = network.predict(author)
+    rows = network.read_status(author).rows_total
+    author.power_off(is_silent=False, is_durable=True)
+    author.boot()
+    network.groups[author].append(ADDED_GROUP)
+    network.run(30.0)
+    network.rewrite(author)
+    network.run(60.0)
+    assert np.array_equal(network.predict(author), before)
+    assert network.read_status(author).rows_total == rows
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["stored", "wide", "secure"])
 def test_deleted_rows_still_leave_the_model(tmp_path, kind):
     network, author = train_alone(tmp_path, kind, is_closed=True)
