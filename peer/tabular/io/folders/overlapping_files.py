@@ -102,7 +102,7 @@ def _match_records(copy: Table, rows: dict[int, str], others: Sequence[str]) -> 
     places = _list_key_places(copy)
 
     def get_key(row: str) -> tuple[str, ...]:
-        return tuple(cell for place, cell in enumerate(_split_row(copy, row)) if place in places)
+        return _select_cells(copy, row, places)
 
     keys = set(map(get_key, rows.values())).intersection(map(get_key, others))
     ours = [row for row in rows.values() if get_key(row) in keys]
@@ -161,22 +161,39 @@ def _compare_with_end(copy: Table, original: Table, n_rows: int) -> Overlap:
     )
     if not (is_close and is_distinctive) or _has_other_events(copy, rows, ending):
         return Overlap(copy, original, frozenset())
+    if _is_later_snapshot(copy, rows, ending):
+        return Overlap(copy, original, frozenset())
     first_line = _get_first_line(copy)
     return Overlap(copy, original, frozenset(first_line + index for index in shared))
+
+
+def _is_later_snapshot(copy: Table, rows: Sequence[str], others: Sequence[str]) -> bool:
+    """Return True if a file lists nearly the same subjects as `others`, but with other events.
+
+    An export of a later period would add many records, and a log's identifier does not vary.
+    """
+    if len(others) < MIN_EQUAL_SHARE * len(rows):
+        return False
+    places = [place for place, name in enumerate(copy.names) if IDENTIFIER_NAME.search(name)]
+    subjects = {_select_cells(copy, row, places) for row in rows}
+    if len(subjects) < MIN_EQUAL_SHARE * len(rows):
+        return False
+    return any(map(any, _compare_column_events(copy, rows[: len(others)], others)))
+
+
+def _select_cells(table: Table, row: str, places: Sequence[int]) -> tuple[str, ...]:
+    return tuple(cell for place, cell in enumerate(_split_row(table, row)) if place in places)
 
 
 def _has_other_events(copy: Table, rows: Iterable[str], others: Iterable[str]) -> bool:
     """Return True if a file's first `rows` are mostly idle, and otherwise differ from `others`.
 
     The files of two rain gauges agree in nearly every row, but not in the hours with rain. A single
-    idle column of a log counts if each file has events of its own, because corrections go one way.
-    With identifiers, the events of one file suffice, because snapshots accumulate them.
+    idle column counts if each file has events of its own, because corrections go one way.
     """
     read_values = _make_value_reader(copy)
     pairs = list(zip(rows, others, strict=False))
-    has_identifiers = any(map(IDENTIFIER_NAME.search, copy.names))
-    differs = any if has_identifiers else all
-    if any(map(differs, _compare_column_events(copy, *zip(*pairs, strict=True)))):
+    if any(map(all, _compare_column_events(copy, *zip(*pairs, strict=True)))):
         return True
     [(idle, n_idle)] = Counter(read_values(row) for row, _ in pairs).most_common(1)
     if 2 * n_idle <= len(pairs):

@@ -214,6 +214,21 @@ def test_sorted_snapshots_whose_events_only_accumulate_are_all_read(
     assert read(tmp_path)[0] == 900 - sum(first_customers)
 
 
+@pytest.mark.parametrize(("identifier", "periods"), [("{}", (500, 1500)), ("s1", (48, 1000))])
+def test_corrected_events_of_a_later_period_are_no_snapshot(tmp_path, identifier, periods):
+    corrected = (710, 820, 930)
+    for number, period in enumerate([(0, 1000), periods]):
+        lines = ["source_id,time,cost,alarm\n"]
+        for k in range(*period):
+            time = datetime(2026, 1, 1) + timedelta(hours=k)
+            alarm = k % 100 == 0 or (number == 1 and k in corrected)
+            lines.append(f"{identifier.format(k)},{time},{k * 37 % 301},{int(alarm)}\n")
+        (tmp_path / f"export{number}.csv").write_text("".join(lines))
+    assert read(tmp_path)[0] == periods[1] + len(corrected)
+    with pytest.raises(DataError, match="repeats rows"):
+        check_private_table(read_table(tmp_path), {}, "")
+
+
 @pytest.mark.parametrize(("separator", "text"), [(",", '"Doe, {}"'), ("\t", "Doe {}")])
 def test_snapshots_are_all_read_despite_quoted_and_empty_cells(tmp_path, separator, text):
     def format_row(k, has_churned):
