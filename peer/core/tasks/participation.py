@@ -549,7 +549,7 @@ class Participation:
         # An average that has followed a changing file differs from the input by rounding. The
         # result of an iterative model has no input of the same form.
         candidates = (result.arrays, self.statistics.own or {})
-        return opened.first_rows_hash in map(hash_statistics, candidates)
+        return opened.first_rows_hash in [hash_statistics(arrays) for arrays in candidates]
 
     # Scheduling
 
