@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from protocol.backward_compat import is_offence
 from protocol.cards.tasks import TASK, Task, UnsupportedTask
+from protocol.connection import ConnectionState
 from protocol.membership.identity import PeerId, raw_public_key
 from protocol.membership.peer_records import RECORD, PeerRecord, is_newer, open_record
 from protocol.membership.revocations import REVOCATION
@@ -115,7 +116,9 @@ class CardSync:
             for k in self._links
             if k.certificate is not None and self._membership.is_revoked(k.certificate)
         ]:
-            actions += self._links.send_cards(link, REVOCATION, (card,))
+            # A connection that still awaits its greeting may carry no card.
+            if link.connection.state is ConnectionState.OPEN:
+                actions += self._links.send_cards(link, REVOCATION, (card,))
             actions += self._connections.close(link, CloseCode.REVOKED, now)
         actions += self._links.broadcast_card(REVOCATION, card, but=source)
         for neighbour in [

@@ -410,6 +410,21 @@ def test_revoked_peer_is_disconnected_before_next_exchange() -> None:
     assert group.agree(group.hosts[:2])
 
 
+@pytest.mark.parametrize("is_dialled", [False, True])
+def test_revocation_ends_a_connection_that_awaits_its_greeting(is_dialled) -> None:
+    group = Group(2)
+    group.run(10.0)
+    founder, victim = group.hosts
+    link = LinkId(1_000_000)
+    dialled = victim.address if is_dialled else None
+    now = founder.now()
+    founder.node.handle(
+        ev.Connected(link, victim.identity.certificate, dialled, victim.address), now
+    )
+    actions = founder.node.handle(ev.RevokePeer(victim.identity.peer), now)
+    assert ev.Disconnect(link) in actions
+
+
 def test_revoked_peers_record_is_deleted() -> None:
     group = Group(3)
     group.run(20.0)
