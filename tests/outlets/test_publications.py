@@ -6,7 +6,7 @@ import pytest
 
 from peer.core.model_jobs import PredictNewest
 from peer.daemon.trainer import Trainer
-from peer.worker.requests import FollowLog
+from peer.worker.requests import FollowLog, RenewModel
 from tests.peer.relay.mosquitto import Mosquitto
 
 from .device import run_device, until
@@ -38,11 +38,21 @@ def device(tmp_path_factory, jobs):
 
 def test_foreign_row_causes_no_full_read_and_no_message(device, jobs):
     until(lambda: device.read_retained("newest", "model")["devices"] == 2)
-    device.read_retained("newest")
-    jobs.clear()
-    del device.heard["newest/prediction"]
-    FAULTS["other-sensor"](device.pump)
-    assert device.read_retained("newest") is None
+
+    def add_row_under_one_model():
+        """Return False if the stored model was renewed meanwhile, which rightly reads the log."""
+        jobs.clear()
+        device.read_retained("newest")
+        n_earlier_jobs = len(jobs)
+        device.heard.pop("newest/prediction", None)
+        FAULTS["other-sensor"](device.pump)
+        device.read_retained("newest")
+        is_renewed = any(isinstance(job, RenewModel) for job in jobs)
+        del jobs[:n_earlier_jobs]
+        return not is_renewed
+
+    until(add_row_under_one_model)
+    assert "newest/prediction" not in device.heard
     assert not [job for job in jobs if isinstance(job, PredictNewest | FollowLog)]
 
 
