@@ -29,6 +29,7 @@ from protocol.membership.identity import PeerId
 from protocol.tensors import Array, Arrays
 
 from ....learning.learners.layers import layer_names
+from ....learning.models import learner_of
 from ....learning.training import gossip_sgd
 from ....learning.training.rehearsal import Rehearsal
 from ...model_state.base import TaskContext
@@ -49,8 +50,10 @@ MAX_ANCHORS: Final = 4
 """The number of stored models. Further sleepers share the newest, which then moves."""
 
 REHEARSAL_FACTOR: Final = 3.0
-"""The weight of drawn rows, as a multiple of that of the rows for which they stand. Fewer of them
-lie near the boundaries between classes.
+"""The weight of a network's drawn rows, as a multiple of that of the rows for which they stand.
+
+Fewer of them lie near the boundaries between classes. A linear model gets no such factor, which
+would keep it from converging while devices take turns to be absent.
 """
 
 MAX_REHEARSAL_WEIGHT: Final = 2.0
@@ -126,7 +129,8 @@ class AbsenceAnchors:
         absent_rows = [rows[peer] for peer in absent]
         [chosen] = random.choices(absent, absent_rows)
         teacher = next(each.weights for each in self._convert(scaling) if chosen in each.devices)
-        weight = REHEARSAL_FACTOR * sum(absent_rows) / max(n_present_rows, 1.0)
+        factor = REHEARSAL_FACTOR if learner_of(self._context.task).has_hidden else 1.0
+        weight = factor * sum(absent_rows) / max(n_present_rows, 1.0)
         return Rehearsal(teacher, stored[chosen], min(weight, MAX_REHEARSAL_WEIGHT))
 
     def _convert(self, scaling: Arrays) -> list[Anchor]:
