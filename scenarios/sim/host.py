@@ -122,6 +122,8 @@ class SimulatedHost:
         self._writing: tuple[Any, ...] | None = None
         self.unsaved_weights: dict[TaskId, Arrays] = {}
         """Each task's weights after a local update that only the next exchange will store."""
+        self._updated_task: TaskId | None = None
+        """The task whose local update the event in progress has delivered."""
         self._armed: float | None = None
         self._context: HostContext | None = None
 
@@ -231,10 +233,9 @@ class SimulatedHost:
             )
             self.power_off(is_silent=False)
             return
+        self._updated_task = None
         if isinstance(event, ev.Trained) and isinstance(event.job, UpdateWeights):
-            weights = self.node.participations[event.task].gossip_weights
-            assert weights is not None
-            self.unsaved_weights[event.task] = add_prefix("weights/", weights.state.replica.weights)
+            self._updated_task = event.task
         self._execute_actions(coalesce_sends(actions), 0, self.boots)
 
     def _execute_actions(self, actions: list[Action], first: int, boots: int) -> None:
@@ -289,6 +290,12 @@ class SimulatedHost:
         """
         if self.boots != boots or self.node is None:
             return
+        if self._updated_task is not None:
+            # The event's own writes may precede its update, because deferred work runs first.
+            weights = self.node.participations[self._updated_task].gossip_weights
+            assert weights is not None
+            unsaved = add_prefix("weights/", weights.state.replica.weights)
+            self.unsaved_weights[self._updated_task] = unsaved
         self.is_busy = False
         if self._inbox:
             self._handle_event(self._inbox.popleft())
