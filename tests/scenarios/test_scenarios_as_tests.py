@@ -186,3 +186,17 @@ def test_assertion_passes_for_control_cells_and_faults_that_acted(tmp_path, tabl
     run = define(release=__version__, **tables).run(tmp_path)
     run.assert_passed()
     assert not any(cell.idle_faults for cell in run.results.cells)
+
+
+@pytest.mark.slow
+def test_slow_peer_that_stores_its_weights_just_before_an_update_breaks_no_invariant(tmp_path):
+    scenario = Scenario(
+        "stragglers",
+        data={"source": "digits", "partition": "dirichlet", "alpha": 0.1},
+        peers={"count": 16, "slow": 0.25, "slow_cpu": 0.05},
+        protocol={"model": "logistic"},
+        stop={"seconds": 4},
+        seeds=[1],
+        baselines=[],
+    )
+    scenario.run(tmp_path / "run").assert_passed()
