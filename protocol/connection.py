@@ -268,6 +268,8 @@ class Connection:
         if self.state is ConnectionState.CLOSED:
             return b""
         is_optional = self._allows_optional(message.TYPE)
+        # One read can hold a stream's messages and then JOIN. The former are answered afterwards.
+        is_optional |= self.state is ConnectionState.ADMITTING and message.TYPE in STREAM_TYPES
         assert is_optional or isinstance(message, MAY_SEND.get(self.state, ())), (
             f"{type(message).__name__} in state {self.state.name}"
         )

@@ -26,7 +26,7 @@ from typing import Final
 
 from cryptography.exceptions import InvalidSignature
 
-from ..connection import Closed, Connection, HelloReceived, MessageReceived
+from ..connection import Closed, Connection, ConnectionState, HelloReceived, MessageReceived
 from ..light_dataclasses import dataclass
 from ..messages import PEER, CertificateChain, CloseCode, Join, Joined
 from ..wire import (
@@ -225,7 +225,8 @@ class Joiner:
         events, answer = self._connection.receive(data, now)
         for event in events:
             match event:
-                case HelloReceived():
+                # A JOINED in the same read as HELLO has answered no request.
+                case HelloReceived() if self._connection.state is not ConnectionState.JOINED:
                     answer += self._connection.send(self._join)
                 case MessageReceived(Joined() as joined):
                     self._handle_joined(joined, now)

@@ -25,9 +25,10 @@ from protocol.backward_compat import LATER_CARDS
 from protocol.cards.tasks import Column, Target
 from protocol.connection import Closed, Connection, HelloReceived, MessageReceived
 from protocol.exchange import Subject
+from protocol.forwarding.messages import StreamOpen
 from protocol.frames import message_frame
 from protocol.membership.identity import Identity, MemberCertificate, issue_leaf
-from protocol.messages import Fetch, Hello, Renew, Renewed, TaskCard
+from protocol.messages import Fetch, Hello, Join, Renew, Renewed, TaskCard
 from protocol.signed_envelopes import card_id, sign_card
 from scenarios.sim.host import START, SimulatedHost
 from scenarios.sim.network import Barrier
@@ -422,6 +423,22 @@ def test_revocation_ends_a_connection_that_awaits_its_greeting(is_dialled) -> No
         ev.Connected(link, victim.identity.certificate, dialled, victim.address), now
     )
     actions = founder.node.handle(ev.RevokePeer(victim.identity.peer), now)
+    assert ev.Disconnect(link) in actions
+
+
+@pytest.mark.parametrize("is_one_read", [False, True])
+def test_client_that_opens_a_stream_and_joins_is_turned_away(is_one_read) -> None:
+    group = Group(2)
+    group.run(5.0)
+    founder = group.hosts[0]
+    link = LinkId(1_000_000)
+    now = founder.now()
+    founder.node.handle(ev.OpenInvite(b"t" * 16, now + 600, False), now)
+    founder.node.handle(ev.Connected(link, None, None, ("10.9.9.9", 1)), now)
+    opening = message_frame(StreamOpen(b"s" * 16, (b"a" * 32, b"b" * 32, b"c" * 32)))
+    join = message_frame(Join(token=bytes(16), name="x", key=bytes(32), proof=bytes(64)))
+    for data in [opening + join] if is_one_read else [opening, join]:
+        actions = founder.node.handle(ev.Received(link, data), now)
     assert ev.Disconnect(link) in actions
 
 

@@ -10,6 +10,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from protocol.connection import Closed, Connection, MessageReceived
+from protocol.frames import message_frame
 from protocol.membership.identity import (
     Identity,
     MemberCertificate,
@@ -307,3 +308,12 @@ def test_silent_disconnect_is_reported_as_used_invite() -> None:
     side.connection_lost()
     assert side.error is not None
     assert "used already" in side.error
+
+
+def test_answer_that_precedes_the_request_fails_the_join() -> None:
+    joiner = Joiner(INVITE, FOUNDER.leaf, "cellar", b"k" * 32, b"q" * 32, NOW)
+    joined = admit(FOUNDER, request(), False, NOW)
+    sent = joiner.receive(message_frame(HELLO) + message_frame(joined), NOW)
+    assert joiner.identity is None
+    assert joiner.error is not None
+    assert INVITE.token not in sent
