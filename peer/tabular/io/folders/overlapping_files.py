@@ -168,15 +168,16 @@ def _compare_with_end(copy: Table, original: Table, n_rows: int) -> Overlap:
 
 
 def _is_later_snapshot(copy: Table, rows: Sequence[str], others: Sequence[str]) -> bool:
-    """Return True if a file lists nearly the same subjects as `others`, but with other events.
+    """Return True if a file lists the subjects of `others` again, but with other events.
 
-    An export of a later period would add many records, and a log's identifier does not vary.
+    A file with times that adds many records is rather the export of a later period. A log's
+    identifier does not vary.
     """
-    if len(others) < MIN_EQUAL_SHARE * len(rows):
+    if _has_times(copy) and len(others) < MIN_EQUAL_SHARE * len(rows):
         return False
     places = [place for place, name in enumerate(copy.names) if IDENTIFIER_NAME.search(name)]
     subjects = {_select_cells(copy, row, places) for row in rows}
-    if len(subjects) < MIN_EQUAL_SHARE * len(rows):
+    if len(subjects) < MIN_ROWS:
         return False
     return any(map(any, _compare_column_events(copy, rows[: len(others)], others)))
 

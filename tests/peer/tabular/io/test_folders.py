@@ -214,6 +214,23 @@ def test_sorted_snapshots_whose_events_only_accumulate_are_all_read(
     assert read(tmp_path)[0] == 900 - sum(first_customers)
 
 
+@pytest.mark.parametrize(("ends", "n_products"), [((300, 345, 400), 1), ((300, 300, 300), 2)])
+def test_snapshots_that_grow_or_have_several_rows_per_subject_are_all_read(
+    tmp_path, ends, n_products
+):
+    n_rows = 0
+    for month, end in enumerate(ends):
+        lines = [
+            f"{k},p{product},{20 + k % 50},{int(29 - month <= k % 30)}\n"
+            for k in range(5 * month, end)
+            for product in range(n_products)
+        ]
+        n_rows += len(lines)
+        header = "customer_id,product,age,churned\n"
+        (tmp_path / f"month{month}.csv").write_text(header + "".join(lines))
+    assert read(tmp_path)[0] == n_rows
+
+
 @pytest.mark.parametrize(("identifier", "periods"), [("{}", (500, 1500)), ("s1", (48, 1000))])
 def test_corrected_events_of_a_later_period_are_no_snapshot(tmp_path, identifier, periods):
     corrected = (710, 820, 930)
