@@ -142,9 +142,11 @@ class History:
         self.model.settle(self.network.now)
         self._type(self.author, *REQUESTS[work.name][0].split(), "--yes")
         if work.is_study:
-            # The first start is never held for review, so it must precede the owner's choice.
+            # A namesake under standing consent already has the review of its predecessor.
             self.network.run(SETTLE_S)
+            work.is_starting = True
             self._ask_study("start", {"partial": True})
+            work.is_starting = False
 
     def _accept(self):
         work = self.random.choice([each for each in self.model.work.values() if not each.is_custom])

@@ -56,6 +56,8 @@ class Work:
     withheld: frozenset = frozenset()
     shared: frozenset = frozenset()
     is_reviewed: bool = False
+    is_starting: bool = False
+    """True during a study's first start, which `docs/guides/studies.md` exempts from review."""
     terms: Terms = field(default_factory=Terms)
     standing: Standing | None = None
     standing_end: float = math.inf
@@ -237,7 +239,7 @@ class Owner:
 
     def find_session_ban(self, work, now, recipients):
         """Return the reason why no secure sum with these devices may begin, or None."""
-        if work.is_reviewed:
+        if work.is_reviewed and not work.is_starting:
             return "not reviewed"
         if work.terms.only is not None and not recipients <= work.terms.only:
             return "other devices"
