@@ -144,6 +144,9 @@ def _check_standing_call(daemon: Daemon, earlier: WorkRecord, data: DataChoice) 
         raise refuse("your grant for an earlier request of this name has expired")
     if earlier.id and data.is_moved:
         raise refuse("you have accepted an earlier request of this name with another dataset")
+    if earlier.is_reviewed:
+        # A first start is not held, so a new study would give the analyst an unreviewed refresh.
+        raise refuse("you have reviewed the questions of an earlier study of this name")
 
 
 def refuse(reason: str) -> ControlError:

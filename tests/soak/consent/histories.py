@@ -69,7 +69,6 @@ class History:
         self.model = Owner(set(NAMES) - {"owner"}, network.now)
         self.log = []
         self._violations = []
-        self._idle_at_restore = []
         self._files = {}
         self.owner.on_disclosure = self._check_disclosure
         for device in network.devices:
@@ -85,7 +84,6 @@ class History:
             step()
             self.model.settle(self.network.now)
             self.network.run(SETTLE_S)
-            self._follow_restore()
             self._check_sharing()
             self._check_statements()
             assert not self._violations, self._violations
@@ -144,11 +142,9 @@ class History:
         self.model.settle(self.network.now)
         self._type(self.author, *REQUESTS[work.name][0].split(), "--yes")
         if work.is_study:
-            # A namesake under standing consent already has the review of its predecessor.
+            # The first start is never held for review, so it must precede the owner's choice.
             self.network.run(SETTLE_S)
-            work.is_starting = True
             self._ask_study("start", {"partial": True})
-            work.is_starting = False
 
     def _accept(self):
         work = self.random.choice([each for each in self.model.work.values() if not each.is_custom])
@@ -295,11 +291,6 @@ class History:
         self._type(self.owner, "leave", work.name)
         self.network.run(SETTLE_S)
         self.log.append("the backup is restored")
-        self._idle_at_restore = [
-            other
-            for other in self._list_work("accepted", is_study=False)
-            if not other.is_custom and not self.model.must_share(other, self.network.now)
-        ]
         self.owner.stop()
         self.owner.disk = disk
         for path, content in files.items():
@@ -308,13 +299,6 @@ class History:
         self.model.started_at = self.network.now
         for other in self.model.work.values():
             other.counts_from = self.network.now
-
-    def _follow_restore(self):
-        """A restored device may also leave the tasks that its terms had kept it out of."""
-        while self._idle_at_restore:
-            work = self._idle_at_restore.pop()
-            if self._read_card(self.owner, work.name)["decision"] == "left":
-                self.model.leave(work)
 
     def _revise(self):
         asks_again = self.random.random() < 0.5

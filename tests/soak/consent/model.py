@@ -56,8 +56,6 @@ class Work:
     withheld: frozenset = frozenset()
     shared: frozenset = frozenset()
     is_reviewed: bool = False
-    is_starting: bool = False
-    """True during a study's first start, which `docs/guides/studies.md` exempts from review."""
     terms: Terms = field(default_factory=Terms)
     standing: Standing | None = None
     standing_end: float = math.inf
@@ -214,7 +212,7 @@ class Owner:
     def _is_accepted_automatically(self, work, now):
         if not self.consents or self.is_paused or work.state != "offered" or work.is_refused:
             return False
-        if work.file != FIRST_FILE or work.is_custom:
+        if work.file != FIRST_FILE or work.is_custom or work.is_reviewed:
             return False
         consent = self.consents[-1]
         if consent.is_revoked or now >= min(consent.end, work.end, work.former_end):
@@ -239,7 +237,7 @@ class Owner:
 
     def find_session_ban(self, work, now, recipients):
         """Return the reason why no secure sum with these devices may begin, or None."""
-        if work.is_reviewed and not work.is_starting:
+        if work.is_reviewed:
             return "not reviewed"
         if work.terms.only is not None and not recipients <= work.terms.only:
             return "other devices"

@@ -215,6 +215,17 @@ def test_last_decision_tells_whether_standing_consent_accepts_a_namesake(sites, 
     assert find_open(sites.owner, "risk")["decision"] == decision
 
 
+@pytest.mark.parametrize("option", ["--review", "--no-review"])
+def test_standing_consent_leaves_the_namesake_of_a_reviewed_study_to_the_owner(sites, option):
+    allow(sites, "--exact-answers")
+    create(sites, "cohort")
+    sites.owner.type("study", "accept", "cohort", option, "--yes")
+    recreate(sites, "cohort")
+    studies = sites.owner.read("study", "list")["studies"]
+    [decision] = [each["decision"] for each in studies if each["state"] != "closed"]
+    assert decision == ("offered" if option == "--review" else "accepted")
+
+
 @pytest.mark.parametrize("is_removed", [False, True])
 def test_study_that_was_left_returns_to_its_file_or_asks_for_one(sites, is_removed):
     extract = locate(sites, "third-0.csv")
