@@ -291,6 +291,11 @@ class History:
         self._type(self.owner, "leave", work.name)
         self.network.run(SETTLE_S)
         self.log.append("the backup is restored")
+        # The device also leaves the secure tasks that its terms were keeping it out of.
+        running = self._list_restorable()
+        for other in self._list_work("accepted", is_study=False):
+            if not other.is_custom and other not in running:
+                self.model.leave(other)
         self.owner.stop()
         self.owner.disk = disk
         for path, content in files.items():
