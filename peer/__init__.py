@@ -55,7 +55,7 @@ if not hasattr(protocol, "__path__"):  # A script's folder comes first on sys.pa
 from protocol import model_registry
 from protocol import moved as moved
 
-__version__ = "0.16.0"
+__version__ = "0.17.0"
 
 
 def _find_plugin_kind(name: str) -> model_registry.ModelKind | None:
