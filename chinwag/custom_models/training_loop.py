@@ -7,6 +7,7 @@ import math
 import operator
 import os
 import time
+import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from itertools import islice
@@ -158,6 +159,7 @@ def participate(
     chinwag.ControlError
         If the daemon is not running or refuses the request.
     """
+    _check_main_guard()
     is_synthetic = initialize_estimator(model, DataShape(n_features, classes, n_targets, dtype))
     adapter = ModelAdapter(model, [local] if isinstance(local, str) else local)
     checked, create = resolve_settings(settings, create=create)
@@ -176,6 +178,18 @@ def participate(
         on_round=on_round,
         is_synthetic=is_synthetic,
     )
+
+
+def _check_main_guard() -> None:
+    """Raise ModelError while a worker of `multiprocessing` imports the user's script again."""
+    for frame, _ in traceback.walk_stack(None):
+        if frame.f_code.co_name == "<module>" and frame.f_globals.get("__name__") == "__mp_main__":
+            raise ModelError(
+                "A worker process, such as a DataLoader's, has started your script again. "
+                'Put the training under `if __name__ == "__main__":`.',
+                None,
+                Exit.USAGE,
+            )
 
 
 def _check_home(home: Path) -> None:

@@ -33,6 +33,7 @@ EXTRAS: Final = {
     "parquet": "pyarrow",
     "readstat": "pyreadstat",
     "skops": "skops",
+    "sql": "pymysql",  # Flower installs SQLAlchemy too.
     "sweep": "distributed",
     "vertical": "tenseal",
 }

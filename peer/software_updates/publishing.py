@@ -98,7 +98,9 @@ def collect_target(
 
     # Resolving everything together first gives versions that suit every combination of extras.
     names, offline = download("all", extras), ("--no-index", f"--find-links={folder / 'all'}")
-    required = download("required", (), *offline) if extras else names
+    # A device chooses the optional wheels with its installed release, and 0.16.0 overlooks `sql`.
+    always = [extra for extra in extras if extra == "sql"]
+    required = download("required", always, *offline) if extras else names
     optional = {extra: download(extra, [extra], *offline) - required for extra in extras}
     files = {hash_file(folder / "all" / name): folder / "all" / name for name in sorted(names)}
     wheels = tuple(

@@ -10,6 +10,7 @@ This step has had no cryptographic review; see docs/concepts/vertical-learning.m
 from __future__ import annotations
 
 import secrets
+import sys
 import tempfile
 from functools import cache
 from pathlib import Path
@@ -59,6 +60,11 @@ def import_seal() -> Any:
     try:
         from tenseal import sealapi
     except ImportError:
+        if sys.version_info >= (3, 15):
+            raise DataError(
+                "Vertical learning needs the TenSEAL library, which has no build for this Python.",
+                "install Chinwag with the extra vertical on Python 3.14",
+            ) from None
         raise DataError(
             "Vertical learning needs the TenSEAL library, which is not installed.",
             format_install_command("tenseal"),

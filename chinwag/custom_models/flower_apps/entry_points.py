@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import multiprocessing
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -109,6 +110,9 @@ def intercept(handlers: Mapping[str, Handler]) -> Iterator[None]:
 
 @functools.cache
 def _install_replacements() -> None:
+    if sys.platform == "linux":
+        # A fork server would import the script again, with Flower's own functions.
+        multiprocessing.set_start_method("fork", force=True)
     for module_name in SLOW_MODULES:
         _register_empty_module(module_name)
     for name, module_names in MODULES.items():
