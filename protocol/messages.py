@@ -97,6 +97,7 @@ class CloseCode(IntEnum):
     INVITE_REFUSED = 12
     SHUTDOWN = 13
     INTERNAL = 14
+    UNCONFIRMED = 15
 
 
 class Message(Structure):

@@ -32,6 +32,7 @@ from chinwag.estimators.backend_interface import (
 )
 from peer.client import routes
 from peer.client.models import find_published_result
+from peer.client.own_columns import name_own_columns
 from peer.client.task_lookup import fetch_task, load_saved_task, open_data_sources
 from peer.core.events import TaskId
 from peer.core.persisted_records import Saved
@@ -119,10 +120,13 @@ class TaskNetwork:
         card = fetch_task(control, self._task()[0].hex())
         assert card.form
         lines = []
+        form = card.form
         with suppress(ControlError):  # A refused request carries nothing over.
-            lines += self._plan(control, card.id).notes
+            plan = self._plan(control, card.id)
+            lines += plan.notes
+            form = name_own_columns(form, plan.map)
         out = CommandOutput(GlobalOptions(is_plain=True))
-        lines += format_request(out, card.form, author=card.author_name or "")
+        lines += format_request(out, form, author=card.author_name or "")
         return escape_unprintable("\n".join(lines))
 
     def _plan(self, control: Control, task_id: str) -> ColumnMapping:

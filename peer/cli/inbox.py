@@ -143,9 +143,7 @@ def _fetch_items(control: Control) -> list[InboxItem]:
 
 
 def _describe_device(device: Guest) -> InboxItem:
-    sentence = (
-        f"{device.name} has joined, and receives nothing until you confirm its verification words."
-    )
+    sentence = f"{device.name} wants to join, and receives nothing until you confirm its verification words."
     command = f"chinwag admit {device.short}"
     return InboxItem("device", device.name, sentence, command, f"{command} --other")
 

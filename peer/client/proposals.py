@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 class ProposalQuery(NamedTuple):
     """The rows from which a proposal is made, and the owner's choices.
 
-    `propose` is the value of --propose, and `classes` names the rare labels to add. `caller` is the
-    field of an acceptance.
+    `propose` is the value of --propose, and `classes` names the rare labels to add. `caller` and
+    `share` are the fields of an acceptance.
     """
 
     source: str | None
@@ -28,6 +28,7 @@ class ProposalQuery(NamedTuple):
     propose: bool | None = None
     classes: tuple[str, ...] = ()
     caller: str = "owner"
+    share: tuple[str, ...] = ()
 
 
 def find_proposal(control: Control, card: Task, query: ProposalQuery) -> ProposedValues:
@@ -51,6 +52,7 @@ def find_proposal(control: Control, card: Task, query: ProposalQuery) -> Propose
         "is_forced": bool(query.propose),
         "classes": query.classes,
         "caller": query.caller,
+        "share": query.share,
     }
     try:
         response = control.post(f"/tasks/{card.id}/compare", body, timeout_s=READ_TIMEOUT_S)

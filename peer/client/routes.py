@@ -59,7 +59,9 @@ if TYPE_CHECKING:
     from ..web.routes.standing_grants import StandingSuggestion
     from ..web.routes.studies import StudyCheck
     from ..web.routes.task_lifecycle import Revised
+    from ..web.routes.task_preview import InheritedTerms
     from ..web.routes.taught_classes import ClassList
+    from ..web.routes.withheld_columns import WithheldList
     from ..web.teaching import Taught
 
 
@@ -138,6 +140,8 @@ JOIN_RECOVERY: Route[Recovered] = Route("POST", "/recovery/join", JOIN_TIMEOUT_S
 DATASETS: Route[DatasetList] = Route("GET", "/datasets")
 ADD_DATASET: Route[DatasetAdded] = Route("POST", "/datasets", READ_TIMEOUT_S)
 REMOVE_DATASET: Route[DatasetList] = Route("POST", "/datasets/{}/remove", READ_TIMEOUT_S)
+WITHHELD: Route[WithheldList] = Route("GET", "/withheld-columns")
+CHANGE_WITHHELD: Route[WithheldList] = Route("POST", "/withheld-columns")
 BUDGETS: Route[Budgets] = Route("GET", "/budgets")
 CAP_BUDGET: Route[Budgets] = Route("POST", "/budgets")
 
@@ -145,8 +149,10 @@ CAP_BUDGET: Route[Budgets] = Route("POST", "/budgets")
 
 TASKS: Route[Tasks] = Route("GET", "/tasks")
 NEW_TASK: Route[TaskNamed] = Route("POST", "/tasks")
+INHERITED_TERMS: Route[InheritedTerms] = Route("POST", "/tasks/inherited")
 TASK_MAPPING: Route[ColumnMapping] = Route("POST", "/tasks/{}/mapping")
 ACCEPT_TASK: Route[Accepted] = Route("POST", "/tasks/{}/accept")
+PERMIT_TASK: Route[TaskNamed] = Route("POST", "/tasks/{}/permit")
 DECLINE_TASK: Route[Declined] = Route("POST", "/tasks/{}/decline")
 DECLINED: Route[AllDeclined] = Route("GET", "/declined")
 UNDO_DECLINE: Route[AskedAgain] = Route("POST", "/declined/{}/undo")

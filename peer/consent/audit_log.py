@@ -26,6 +26,9 @@ CARD: Final = "card"
 and class names to all peers.
 """
 
+TOKEN_HOLDER: Final = bytes(32)
+"""The recipient of the answers for a prediction token. No device has this id."""
+
 DAY_S: Final = 86_400
 
 MAX_UNSUMMARIZED_LINES: Final = 10_000

@@ -35,6 +35,7 @@ PART_DESCRIPTIONS: Final = {
     "blinded identifiers": "blinded identifiers of single rows, for matching",
     "encrypted products": "encrypted columns and their products",
     "prediction": "a prediction, readable at the broker",
+    "token": "predictions, for the holder of a token",
     "model": "model scores, readable at the broker",
 }
 

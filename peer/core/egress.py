@@ -23,7 +23,7 @@ from protocol.exchange import Offer, Refusal, Subject
 from protocol.membership.identity import PeerId, raw_public_key
 from protocol.tensors import Arrays, digest, encode
 
-from ..consent.audit_log import CARD, AuditEntry
+from ..consent.audit_log import CARD, TOKEN_HOLDER, AuditEntry
 from ..consent.grants import (
     DenialReason,
     DisclosureRequest,
@@ -456,6 +456,17 @@ class EgressGate:
         entry = build_broadcast_entry(consent.id, consent.name, part, payload, now)
         self._log(consent, replace(entry, who=destination))
         return messages
+
+    def release_answer(self, participation: Participation, payload: bytes, now: Seconds) -> bool:
+        """Return True, and write an audit entry, if the holder of a prediction token may get an
+        answer. The token is the owner's consent, so only a pause forbids that.
+        """
+        if self.paused_since is not None:
+            return False
+        task = participation.task_id
+        entry = build_broadcast_entry(task, participation.task.name, "token", payload, now)
+        self.log_disclosure(replace(entry, to=TOKEN_HOLDER, who="prediction token"))
+        return True
 
     def release_ledger_offer(self, consent: Consent, offer: bytes, now: Seconds) -> bool:
         """Return True, and write an audit entry, if the owner's terms allow telling all members

@@ -341,6 +341,14 @@ class Publish:
 
 
 @dataclass(frozen=True, slots=True)
+class AnswerToken:
+    """Event requesting that an answer be released to the holder of a task's prediction token."""
+
+    task: TaskId
+    payload: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class ExtensionCommand:
     """Event that passes a user command (`verb`) to the protocol extension named `extension`, such
     as "studies".
@@ -364,6 +372,7 @@ LocalEvent = (
     | SetBudgetCap
     | SetGrant
     | Publish
+    | AnswerToken
     | OpenInvite
     | ConfirmMember
     | RevokePeer

@@ -59,6 +59,9 @@ def route_local_event(
                     ev.PublishToBroker(task, topic, message) for topic, message in messages.items()
                 ]
             return []
+        case ev.AnswerToken(task, payload):
+            if not context.gate.release_answer(context.table.supported[task], payload, now):
+                return [CommandRejected("sharing is paused, so prediction tokens are suspended")]
         case ev.OpenInvite(token, expires, may_invite, is_compared, devices):
             return context.membership.open_invite(
                 token, expires, may_invite=may_invite, is_compared=is_compared, devices=devices

@@ -208,6 +208,8 @@ class MessageDispatcher:
                 JoinRejected(str(error)),
                 *self._parts.connections.close_for_offense(link, CloseCode.INVITE_REFUSED, now),
             ]
+        if joined is None:
+            return actions + self._parts.connections.close(link, CloseCode.UNCONFIRMED, now)
         return [
             *actions,
             self._context.links.send_message(link, joined),

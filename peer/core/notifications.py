@@ -89,7 +89,7 @@ class JoinRejected(Notify, frozen=True, tag="join.refused"):
 
 
 class MemberJoined(PeerNotification, frozen=True, tag="member.joined"):
-    """A device has joined with an invite from this one."""
+    """A device has joined with an invite from this one, or waits for that as a guest."""
 
     is_guest: bool
 

@@ -218,10 +218,12 @@ class OwnerCommands:
 
     def confirm_member(self, peer: PeerId, is_same: bool, now: Seconds) -> list[Action]:
         """Confirm a newly joined device if it showed the same verification words as this one
-        (`is_same`), or revoke it otherwise.
+        (`is_same`), or refuse it otherwise.
         """
         if peer not in self._membership.guests:
             return [CommandRejected("this device is no longer waiting for confirmation")]
+        if not is_same and peer not in self._membership.certificates:
+            return self._membership.turn_away(peer, now)
         if not is_same:
             return self.revoke(peer, now)
         actions = self._membership.confirm_member(peer)

@@ -27,7 +27,6 @@ from .events import Action, Persist, Seconds, TaskId
 from .notifications import (
     CommandRejected,
     IdentityCopied,
-    IdentityRestored,
     IdentityRevoked,
     TaskOffered,
 )
@@ -217,8 +216,7 @@ class CardSync:
         if verdict is CloneVerdict.PAST:
             actions += self.on_restored(record, now)
         if verdict is CloneVerdict.PAST or clone is None:
-            self._membership.restored_at = now
-            return [*actions, IdentityRestored()]
+            return actions + self._membership.note_restore(now)
         actions += self._connections.announce_record(now)
         addresses = " ".join(clone.addresses)
         actions.append(IdentityCopied(clone.name, addresses, clone.is_silent, clone.at))

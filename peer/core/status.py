@@ -23,7 +23,15 @@ from ..learning.stats.unit_mismatch import describe_distant_devices, describe_un
 from ..status.status_fields import OtherWait
 from ..status.task_messages import TaskMessage, add_messages, make_doubt, make_message
 from ..status.task_records import Contributor, Coverage, Served
-from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, RemedyKind, Wait, WaitCause, choose_wait
+from ..status.waits import (
+    BLOCKED_CAUSES,
+    ROUTINE_CAUSES,
+    Remedy,
+    RemedyKind,
+    Wait,
+    WaitCause,
+    choose_wait,
+)
 from ..status.wording import (
     Subject,
     describe_block,
@@ -68,6 +76,7 @@ from .tasks.reporting.participation_status import (
 )
 from .tasks.reporting.shortage_advice import ShortageAdvisor
 from .tasks.reporting.status_fields import TaskStatus
+from .tasks.reporting.summary import build_empty_status
 from .tasks.serving.history_status import describe_history, list_history_messages
 from .tasks.serving.served_record import Origin
 from .tasks.serving.served_recorder import ServedRecorder
@@ -105,29 +114,11 @@ class StatusReporter:
         for p in self._table.supported.values():
             if self._table.lineage.is_superseded(p.task_id):
                 continue
-            in_doubt = self._exchanges.gossip.in_doubt(p.task_id)
-            task_status = describe_status(p, in_doubt)
-            task_status = self._exchanges.secagg.describe(p, task_status, now)
-            task_status |= self._describe_state(
-                p, now, diagnosis, needs_approval=task_status["approval"] is not None
-            )
-            if p.decision == OwnerDecision.LEFT or p.sharing.is_suspended:
-                task_status |= self._describe_withdrawal(p, task_status, now)
-            former = self._table.lineage.list_former(p.task_id)
-            answering = self._table.supported[p.contributor_wait.served_revision or p.task_id]
-            task_status |= describe_stored_coverage(answering, former, self._me, self._view, now)
-            if answering is not p:
-                task_status["evaluation"] = None  # It scores a model that does not answer yet.
-            task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
-            scales = list_scale_messages(p, self._view)
-            ignored = list_ignored_columns(p, self._gate.get_restrictions(p.task_id))
-            task_status |= add_messages(task_status, [*scales, *list_file_messages(p), *ignored])
-            task_status |= add_messages(task_status, list_storage_messages(p.task))
-            task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
-            task_status |= self._describe_versions(p, task_status, now)
-            record = ServedRecorder(self._exchanges.secagg, p, task_status, now).build()
-            task_status |= describe_record(p, record)
-            tasks.append(task_status)
+            try:
+                tasks.append(self._describe_task(p, now, diagnosis))
+            except Exception as error:
+                # A fault in one description must not hide the other tasks, or this one's name.
+                tasks.append(describe_fault(p.task_id, p.task, error))
         empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}
         tasks += [
             empty_fields | run.status(diagnosis.explain) for run in self._table.custom.values()
@@ -155,12 +146,39 @@ class StatusReporter:
             **self._membership.status(now),
         }
 
+    def _describe_task(
+        self, p: Participation, now: Seconds, diagnosis: LinkDiagnosis
+    ) -> TaskStatus:
+        in_doubt = self._exchanges.gossip.in_doubt(p.task_id)
+        task_status = describe_status(p, in_doubt)
+        task_status = self._exchanges.secagg.describe(p, task_status, now)
+        task_status |= self._describe_state(
+            p, now, diagnosis, needs_approval=task_status["approval"] is not None
+        )
+        if p.decision == OwnerDecision.LEFT or p.sharing.is_suspended:
+            task_status |= self._describe_withdrawal(p, task_status, now)
+        former = self._table.lineage.list_former(p.task_id)
+        answering = self._table.supported[p.contributor_wait.served_revision or p.task_id]
+        task_status |= describe_stored_coverage(answering, former, self._me, self._view, now)
+        if answering is not p:
+            task_status["evaluation"] = None  # It scores a model that does not answer yet.
+        task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
+        scales = list_scale_messages(p, self._view)
+        ignored = list_ignored_columns(p, self._gate.get_restrictions(p.task_id))
+        task_status |= add_messages(task_status, [*scales, *list_file_messages(p), *ignored])
+        task_status |= add_messages(task_status, list_storage_messages(p.task))
+        task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
+        task_status |= self._describe_versions(p, task_status, now)
+        record = ServedRecorder(self._exchanges.secagg, p, task_status, now).build()
+        task_status |= describe_record(p, record)
+        return task_status
+
     def _describe_versions(
         self, participation: Participation, status: TaskStatus, now: Seconds
     ) -> TaskStatus:
         """Return the status field `model_history`, and the messages that follow from it."""
         history = participation.versions.history
-        if not history.index.models and history.index.end is None:
+        if not history.index.models and history.index.end is None and not history.lost:
             return {}
         task = participation.task
         statistics = participation.statistics.result
@@ -526,6 +544,15 @@ def list_storage_messages(task: Task) -> list[TaskMessage]:
     )
     command = shlex.join(["chinwag", "task", "revise", task.name, "--drop", name])
     return [make_message("warning", add_hint(statement, f"The author can drop it: {command}"))]
+
+
+def describe_fault(task_id: TaskId, task: Task, error: Exception) -> TaskStatus:
+    """Return the status of a task whose own description has failed."""
+    detail = f"This task cannot be described because of a fault: {type(error).__name__}: {error}."
+    action = Remedy(RemedyKind.REPAIR, argument="chinwag stop, then chinwag start")
+    wait = Wait(WaitCause.ERROR, action=action, detail=detail)
+    empty = build_empty_status(task_id, task, "failed", wait)
+    return {**NO_LEDGER_STATUS, "unreadable": [], **empty, "is_undescribed": True}
 
 
 def describe_unreadable_files(

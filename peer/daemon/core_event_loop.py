@@ -250,8 +250,8 @@ class Driver:
         self._saved.clear()
         try:
             notifications = await self._handle(event)
-        except BaseException:
-            _fail_reply(reply)
+        except BaseException as error:
+            _fail_reply(reply, error.__cause__)
             raise
         finally:
             self._saved.set()
@@ -379,9 +379,14 @@ class Driver:
             _fail_reply(reply)
 
 
-def _fail_reply(reply: PendingReply | None) -> None:
-    if reply is not None and not reply.done():
-        reply.set_exception(_make_stopped_error())
+def _fail_reply(reply: PendingReply | None, cause: BaseException | None = None) -> None:
+    if reply is None or reply.done():
+        return
+    error = _make_stopped_error()
+    if isinstance(cause, StoreError):
+        sentence = f"{cause.sentence} Nothing has changed, and the daemon has stopped."
+        error = ControlError(sentence, cause.next or "chinwag start", Exit.FAILED)
+    reply.set_exception(error)
 
 
 def _make_stopped_error() -> ControlError:

@@ -26,10 +26,11 @@ from ..home.config import (
     RowsTable,
     TaskTable,
     load_config,
-    save_config,
 )
+from ..home.config_changes import merge_changes, save_changes
 from ..home.default_variants import load_auto_tasks
 from ..home.served_files import delete_served_files
+from ..home.settings_lock import lock_settings
 from ..home.threshold_classes import load_threshold_classes, save_threshold_class
 from ..learning.trees.privacy_limits import TreeLimits
 from ..tabular.io.source_spec import Source
@@ -148,18 +149,23 @@ class DataSources:
             table, split="dataset", split_by=example.split_by, split_time=example.split_time
         )
 
-    def save_table(self, task: TaskId, name: str, table: TaskTable, *, is_name_taken: bool) -> None:
-        """Save a task's data settings to config.toml, keyed by id prefix if another accepted task
-        has the same name.
+    def save_table(
+        self, task: TaskId, name: str, before: TaskTable, table: TaskTable, *, is_name_taken: bool
+    ) -> None:
+        """Save the changes to a task's data settings since they were read as `before`.
+
+        They are keyed by id prefix if another accepted task has the same name.
         """
-        config = self._load()
-        key = short_id(task) if is_name_taken or self._find_id_key(config, task) else name
-        inferred = load_threshold_classes(self._home.path).get(key)
-        if table.positive == inferred:
-            table = msgspec.structs.replace(table, positive=None)
-        elif inferred is not None:
-            save_threshold_class(self._home.path, key, None)
-        self._save(config, tasks={**config.tasks, key: table})
+        with lock_settings(self._home.path):
+            table = merge_changes(before, table, self.table(task, name))
+            config = self._load()
+            key = short_id(task) if is_name_taken or self._find_id_key(config, task) else name
+            inferred = load_threshold_classes(self._home.path).get(key)
+            if table.positive == inferred:
+                table = msgspec.structs.replace(table, positive=None)
+            elif inferred is not None:
+                save_threshold_class(self._home.path, key, None)
+            self._save(config, tasks={**config.tasks, key: table})
 
     def save_positive(self, task: TaskId, name: str, positive: str) -> None:
         """Save the inferred class of a task's decision threshold.
@@ -287,7 +293,7 @@ class DataSources:
             raise ControlError(
                 "Trees need at least 1 row per leaf, 2 bins and a depth of 1.", None, Exit.USAGE
             ) from None
-        save_config(self._home, msgspec.structs.replace(config, peer=peer))
+        save_changes(self._home, config, msgspec.structs.replace(config, peer=peer))
 
     def _find_id_key(self, config: Config, task: TaskId) -> str | None:
         """Return the task id prefix under which config.toml stores settings for this task or an
@@ -311,11 +317,12 @@ class DataSources:
             return self.config
 
     def _save(self, config: Config, **changed: Any) -> None:
-        """Write the `changed` sections to config.toml and apply them in memory. The other sections
-        are written as they are in `config`.
+        """Save the differences of the `changed` sections from `config`, and apply them in
+        memory.
         """
-        save_config(self._home, msgspec.structs.replace(config, **changed))
-        self.config = msgspec.structs.replace(self.config, **changed)
+        saved = save_changes(self._home, config, msgspec.structs.replace(config, **changed))
+        sections = {name: getattr(saved, name) for name in changed}
+        self.config = msgspec.structs.replace(self.config, **sections)
 
 
 def has_chosen_split(table: TaskTable) -> bool:

@@ -4,6 +4,7 @@ to new tasks and studies.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import Path
@@ -32,19 +33,22 @@ from ..home.dataset_mappings import (
     remember_mapping,
 )
 from ..home.datasets import (
+    FEEDS_FOLDER,
+    FRAMES_FOLDER,
     Dataset,
     DatasetRegistry,
     StoredEncoding,
     find_by_reference,
     find_by_source,
     find_successor,
+    identify_location,
     is_feed_table,
     is_frame,
     merge_budgets,
 )
 from ..home.migrations.step_2_dataset_settings import adopt_earlier_settings
 from ..home.uploads import is_upload
-from ..home.withheld_columns import drop_columns, list_local_names, list_unread, withhold
+from ..home.withheld_columns import drop_columns, list_local_names, list_unread
 from ..learning.measurement_units import find_column_unit, unit_key
 from ..tabular.io.source_spec import Source
 from ..tabular.mapping.column_names import match_ignoring_case
@@ -224,10 +228,15 @@ class DatasetCatalog:
 
     # Settings that tasks and studies share
 
-    async def inspect(self, source: str) -> Dataset | None:
+    async def inspect(self, source: str, *, selects_columns: bool = False) -> Dataset | None:
         """Return the dataset of a source, or the one that its registration would create. Return
         None if the file cannot be read.
+
+        Work that `selects_columns` without naming them must not overlook a withheld one that the
+        file has gained, so the header is then read again.
         """
+        if selects_columns and self.registry.load_withheld().names and self.registry.find(source):
+            await self.register([source])
         dataset = self.registry.find(source)
         if dataset is not None:
             return dataset
@@ -238,11 +247,10 @@ class DatasetCatalog:
         return msgspec.convert(result.dataset, Dataset)
 
     def withhold(self, source: str, names: Sequence[str]) -> None:
-        """Make the dataset of a source withhold the columns that stand for these of a card."""
-        with self.registry.edit() as datasets:
-            dataset = find_by_source([each for each in datasets if not each.is_removed], source)
-            if dataset is not None:
-                withhold(dataset, names)
+        """Withhold the columns of a source that stand for these of a card, on the whole device."""
+        dataset = self.registry.find(source)
+        local_names = [local for name in names for local in list_local_names(dataset, name)]
+        self.registry.change_withheld(added=local_names)
 
     async def adopt_frame(self, source: str, parent: Dataset) -> None:
         """Make the rows that an estimator has stored count as part of another dataset, so that both
@@ -349,7 +357,7 @@ class DatasetCatalog:
 
     def remove(self, reference: str) -> None:
         """Remove a dataset that nothing uses from the list, and forget its settings. Its privacy
-        budget and its withheld columns stay.
+        budget stays.
         """
         dataset = self.require(reference)
         self.require_unused(dataset)
@@ -397,18 +405,24 @@ class DatasetCatalog:
         if unknown:
             await self.register(unknown)
         adopt_earlier_settings(self.registry, self.list_uses, self._get_node().budgets)
+        self.registry.change_withheld()  # This copies the names to every dataset.
         aliases = find_budget_aliases(self.registry.load(), self._get_node().budgets)
         if aliases:
             await self._submit(MergeBudgets(aliases))
 
     def _list_forgotten_copies(self) -> list[str]:
-        """Return the tables of removed datasets that this device has written and still holds. They
-        are listed again, so that the owner can delete them.
+        """Return the tables in the home folder that no current dataset reads. They are listed
+        again, so that the owner can delete them.
         """
         home = self._home.path
-        removed = [dataset.source for dataset in self.registry.load() if dataset.is_removed]
-        copies = [each for each in removed if is_frame(home, each) or is_feed_table(home, each)]
-        return [source for source in copies if Source.parse(source).path.exists()]
+        tables = [*home.glob(f"{FRAMES_FOLDER}/*.csv"), *home.glob(f"{FEEDS_FOLDER}/*/*.csv")]
+        datasets = self.registry.load()
+        # A file that was never registered belongs to an acceptance or a feed that is starting.
+        former = {path for dataset in datasets for path, _ in dataset.former_locations}
+        former |= {identify_location(each.source)[0] for each in datasets if each.is_removed}
+        current = {identify_location(each.source)[0] for each in datasets if not each.is_removed}
+        sources = [str(path) for path in tables if os.path.abspath(path) in former - current]
+        return [each for each in sources if is_frame(home, each) or is_feed_table(home, each)]
 
     async def move_vertical_tables(self) -> None:
         """Point vertical offers and tasks at the current file of their dataset, which may have
@@ -516,6 +530,7 @@ def describe_datasets(
     current = [dataset for dataset in datasets if not dataset.is_removed]
     default_dataset = find_by_source(current, default) if default else None
     readers = [(find_by_source(current, use.source), use) for use in uses]
+    withheld = DatasetRegistry(home.path).load_withheld()
     described: list[DatasetFields] = []
     for dataset in current:
         sharing = find_by_reference(current, dataset.budget)
@@ -532,7 +547,7 @@ def describe_datasets(
                 "is_frame": is_frame(home.path, dataset.source),
                 "is_fed": is_feed_table(home.path, dataset.source),
                 "map": list_entries(dataset.mapping),
-                "withheld": dataset.withheld,
+                "withheld": withheld.select(dataset.columns),
                 "split_by": dataset.split_by,
                 "split_time": dataset.split_time,
                 "budget": dataset.budget,

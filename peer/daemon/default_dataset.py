@@ -19,7 +19,7 @@ import msgspec
 from ..core.events import TaskId
 from ..home.config import Home
 from ..home.dataset_mappings import SavedMapping, remember_mapping
-from ..home.datasets import Dataset, find_by_source
+from ..home.datasets import Dataset, WithheldColumns, find_by_source
 from ..home.uploads import PendingUpload, delete_unused_uploads, is_upload
 from ..tabular.io.source_spec import Source, stat_source
 from ..text.errors import ControlError, Exit
@@ -84,6 +84,7 @@ class DataFile:
         self._previous_profile: FileProfiled | None = None
         """The profile from before the file last changed."""
         self._profiles_by_target: dict[str, FileProfiled] = {}
+        self._withheld = WithheldColumns()
         self._is_awaited = False
         self._throttled_until = 0.0
 
@@ -99,6 +100,12 @@ class DataFile:
         if defaults.source is None:
             return empty
         cache_key = await _read_profile_key(defaults.source, defaults.target)
+        withheld = self._datasets.registry.load_withheld()
+        if withheld != self._withheld:
+            # The task that a profile proposes lacks the withheld columns.
+            self._withheld = withheld
+            self._profile = None
+            self._profile_key = None
         if self._profile is None or self._is_stale(cache_key):
             self._start_profiling(cache_key)
         assert self._profile is not None
@@ -359,8 +366,13 @@ class DataFile:
         result, follows = await self._profile_replacement(pending, file.destination)
         # The id of the dataset belongs to the temporary path.
         result = msgspec.structs.replace(result, profile={**result.profile, "dataset": None})
+        is_new_export = self._is_new_export(f"{file.destination}{selector}", result)
+        if earlier is not None:
+            is_replaced = is_new_export and Source.parse(earlier.source).path == file.destination
+            if not is_replaced:  # Only the owner may remove the dataset and its answers.
+                await self._datasets.keep(earlier.source)
         used = self._rows.files(moving=[key for key, is_moved in follows.items() if is_moved])
-        if not self._is_new_export(f"{file.destination}{selector}", result):
+        if not is_new_export:
             used |= self._datasets.list_needed_files()
         destination = await asyncio.to_thread(file.commit, used)
         source = f"{destination}{selector}"

@@ -85,7 +85,7 @@ def build_notification(
             f"Remove {facts['name']}?",
             "Another device has revoked it. Open Chinwag to remove or keep it.",
         )
-    if kind == "member.joined" and facts.get("is_waiting"):
+    if kind == "member.joined" and facts.get("is_guest"):
         return (
             f"{facts['name']} wants to join",
             "Open Chinwag to compare the words on both screens.",

@@ -14,7 +14,7 @@ from ..local_api.api_client import RESTART_COMMAND, RESTART_HINT
 class DeviceWarning(NamedTuple):
     """A problem of this device, with the step that resolves it and a hint."""
 
-    kind: Literal["remote-page", "upgraded", "task-limit"]
+    kind: Literal["remote-page", "upgraded", "task-limit", "restored-consent"]
     message: str
     next: str
     hint: str

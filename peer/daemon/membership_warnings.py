@@ -76,7 +76,8 @@ def find_membership_warnings(status: Mapping[str, Any], now: float) -> list[Memb
     if restored_at is not None and now - restored_at < DAY_S:
         message = (
             "This device was restored from a backup, and catches up by itself. It has left any task for which it had "
-            "stopped sharing. Tasks that you accepted and limits that you set since the backup were lost."
+            "stopped sharing. Tasks that you accepted and limits that you set since the backup were lost. Check the withheld columns "
+            "with `chinwag data withhold`, and the prediction tokens with `chinwag model token --list`."
         )
         warnings.append(
             MembershipWarning("restored", message, "chinwag grants", "shows what it shares now")

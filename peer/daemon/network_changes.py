@@ -4,26 +4,40 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from functools import partial
+from typing import Any, Final
+
+import msgspec
 
 from protocol.membership.identity import Identity, PeerId, format_short_id, is_renewable
-from protocol.membership.joining import Invite
+from protocol.membership.joining import GUEST_WAIT_S, Invite
 from protocol.membership.peer_records import format_address
 from protocol.membership.recovery import refound_network
 
+from ..background_loops import start_loop
 from ..core.events import Address, AddressSource
 from ..core.node import Node
 from ..discovery.inviter_locator import InviterLocator
 from ..home.config import Home
 from ..home.mqtt_settings import load_brokers
+from ..home.pending_join import PendingJoin, load_pending_join, save_pending_join
 from ..home.static_addresses import save_static_addresses
-from ..links.join_client import join, parse_inviter_addresses, parse_link, rejoin
+from ..links.join_client import parse_inviter_addresses, parse_link, rejoin
 from ..relay.inviter_connection import connect_to_inviter
 from ..text.errors import ControlError, Exit
 from .data_sources import DataSources
+from .join_requests import prepare_request, request_membership
 from .runtime_supervisor import RuntimeSupervisor
+
+POLL_S: Final = 1.0
+SLOW_POLL_S: Final = 5.0
+ATTENDED_S: Final = 600.0
+"""Seconds between the requests of a guest, while two people probably compare their screens, and
+afterwards. Each costs the inviter a TLS handshake.
+"""
 
 
 class NetworkChanges:
@@ -40,6 +54,7 @@ class NetworkChanges:
         self._sources = sources
         self._runtimes = runtimes
         self._publish = publish
+        self._waiting: asyncio.Task[None] | None = None
 
     @property
     def _identity(self) -> Identity:
@@ -51,8 +66,11 @@ class NetworkChanges:
 
     async def join(
         self, link: str, name: str | None, leave_network: bool, at: Sequence[str] = ()
-    ) -> None:
+    ) -> PendingJoin | None:
         """Join the network of an invite link and restart the runtime with the new identity.
+
+        If the inviter's owner must first confirm this device, return the request, which then goes
+        on in the background.
 
         `at` holds further addresses of the inviter, which are saved as static ones. Raises
         ControlError on failure, in which case the device stays in its current network.
@@ -60,30 +78,80 @@ class NetworkChanges:
         self._runtimes.check_idle()
         async with self._runtimes.lock:
             # A recovery link must not be answered with the advice to leave the network.
-            invite = parse_link(link, "join")
-            addresses = parse_inviter_addresses(at, invite)
-            status = self._node.status(self._runtimes.clock.now())
-            if not leave_network and not (
-                self._identity.root_key is not None and status["known_peers"] == 0
-            ):
-                sentence = "This device is in a network with others; it can be in one network only."
-                raise ControlError(sentence, "chinwag join LINK --leave-network", Exit.REFUSED)
+            parse_inviter_addresses(at, parse_link(link, "join"))
+            request = prepare_request(self._home.path, link, at, leave_network=leave_network)
+            self._check_may_join(request)
             if name is not None:
                 self._sources.rename(name)
-            name = self._sources.config.peer.name
-            brokers = load_brokers(self._home.path)
-            identity = await join(
-                link,
-                name,
-                brokers,
-                connect_relay=connect_to_inviter,
-                own_id=self._identity.peer,
-                locator=self._make_locator(addresses),
-            )
-            await self._enter_network(identity, invite, addresses)
-            self._publish(
-                "network.joined", {"network": identity.network.hex(), "peer": identity.peer.hex()}
-            )
+            outcome = await self._request_membership(request)
+            if isinstance(outcome, Identity):
+                await self._complete_join(request, outcome)
+                return None
+            save_pending_join(self._home.path, outcome)
+            self.resume_waiting()
+            return outcome
+
+    def resume_waiting(self) -> None:
+        """Repeat any stored request for membership in the background, until it is answered."""
+        self.stop_waiting()
+        request = load_pending_join(self._home.path)
+        if request is not None and request.refusal is None:
+            self._waiting = start_loop("joining", partial(self._await_confirmation, request))
+            self._publish("join.changed", {})
+
+    def stop_waiting(self) -> None:
+        if self._waiting is not None:
+            self._waiting.cancel()
+
+    def cancel_join(self) -> None:
+        """Withdraw a request that waits, or dismiss its refusal. Raises OSError."""
+        save_pending_join(self._home.path, None)
+        self._publish("join.changed", {})
+
+    async def _await_confirmation(self, request: PendingJoin) -> None:
+        while load_pending_join(self._home.path) == request:
+            waited_s = time.time() - request.since
+            try:
+                self._check_may_join(request)
+                outcome = await self._request_membership(request)
+            except ControlError as error:
+                if error.exit == Exit.UNREACHABLE and waited_s < GUEST_WAIT_S:
+                    await asyncio.sleep(SLOW_POLL_S)
+                    continue
+                refusal = "This device was turned away, or nobody has confirmed it within a day."
+                save_pending_join(
+                    self._home.path, msgspec.structs.replace(request, refusal=refusal)
+                )
+                self._publish("join.changed", {})
+                return
+            if isinstance(outcome, Identity) and load_pending_join(self._home.path) == request:
+                async with self._runtimes.lock:
+                    await self._complete_join(request, outcome)
+                return
+            await asyncio.sleep(POLL_S if waited_s < ATTENDED_S else SLOW_POLL_S)
+
+    def _check_may_join(self, request: PendingJoin) -> None:
+        status = self._node.status(self._runtimes.clock.now())
+        is_alone = self._identity.root_key is not None and status["known_peers"] == 0
+        if not request.leave_network and not is_alone:
+            sentence = "This device is in a network with others; it can be in one network only."
+            raise ControlError(sentence, "chinwag join LINK --leave-network", Exit.REFUSED)
+
+    async def _request_membership(self, request: PendingJoin) -> Identity | PendingJoin:
+        addresses = parse_inviter_addresses(request.at, parse_link(request.link, "join"))
+        name = self._sources.config.peer.name
+        locator = self._make_locator(addresses)
+        return await request_membership(
+            self._home.path, request, name, locator, self._identity.peer
+        )
+
+    async def _complete_join(self, request: PendingJoin, identity: Identity) -> None:
+        invite = parse_link(request.link, "join")
+        await self._enter_network(identity, invite, parse_inviter_addresses(request.at, invite))
+        save_pending_join(self._home.path, None)
+        self._publish(
+            "network.joined", {"network": identity.network.hex(), "peer": identity.peer.hex()}
+        )
 
     async def refound_network(self) -> None:
         """Replace the network's root with a new one that this device holds, keeping all its state.

@@ -136,10 +136,12 @@ class Daemon:
                 )
                 self._systemd.ready(self._format_status_line())
                 self._migrating = start_loop("dataset registration", self._migrate_datasets)
+                self.network.resume_waiting()
                 await self.runtimes.wait_for_exit()
                 self.publish("peer.stopped", {"name": self.sources.config.peer.name})
             finally:
                 self._systemd.stopping()
+                self.network.stop_waiting()
                 watchdog.cancel()
                 clock_watch.cancel()
                 if self._migrating is not None:

@@ -65,7 +65,7 @@ from ..home.store import Store, StoreError
 from ..links.forwarded_streams import ForwardedCarrier
 from ..links.transport import Transport
 from ..links.transport_backends import read_address
-from ..links.verification_words import derive_verification_words
+from ..links.verification_words import NO_NETWORK, derive_verification_words
 from ..relay.running_clients import reconnect_from
 from ..text.errors import ControlError, Exit
 from ..worker.free_memory import release_free_memory
@@ -379,8 +379,9 @@ class PeerRuntime:
 
     async def _publish_joined(self, notice: MemberJoined) -> None:
         joiner = bytes.fromhex(notice.peer)
+        network = NO_NETWORK if notice.is_guest else self.identity.network
         words = await asyncio.to_thread(
-            derive_verification_words, self.identity.network, self.identity.peer, joiner
+            derive_verification_words, network, self.identity.peer, joiner
         )
         self._publish(notice.kind, {**notice.to_json(), "words": words})
 

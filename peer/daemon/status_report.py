@@ -19,6 +19,7 @@ from ..core.vertical.coordinator import VerticalCoordinator
 from ..home.config import Home
 from ..home.declined_tasks import DeclinedRequests
 from ..home.dismissed_doubts import DismissedDoubts
+from ..home.pending_join import load_pending_join
 from ..local_api.response_model import expand_records
 from ..status.task_messages import hide_doubts
 from ..status.waits import Wait, WaitCause
@@ -27,6 +28,7 @@ from .data_sources import DataSources
 from .device_warnings import UPGRADED, DeviceWarning, was_upgraded
 from .membership_warnings import find_membership_warnings
 from .network_advice import advise_network
+from .restore_warnings import list_restore_warnings
 from .runtime_supervisor import RuntimeSupervisor
 from .serving_warning import add_serving_warning, add_stored_model_notices, add_threshold_warning
 
@@ -55,6 +57,9 @@ class StatusReport:
         own = self._describe_device(list(warnings), now)
         if feeds is not None:
             own["feeds"] = feeds
+        request = load_pending_join(self.home.path)
+        if request is not None:
+            own["joining"] = {"words": list(request.words), "refusal": request.refusal}
         result = node.describe_status(now)
         tasks = self._complete_tasks(result["tasks"], list_cards)
         membership = node.extensions.get(MembershipCommands).describe(own["members"], now)
@@ -73,6 +78,7 @@ class StatusReport:
             warnings.append(UPGRADED)
         if limit := node.find_task_limit(now):
             warnings.append(DeviceWarning("task-limit", limit, "chinwag task list", "to see them"))
+        warnings += list_restore_warnings(self.home.path, node, runtime.identity, now)
         return {
             "name": self.sources.config.peer.name,
             "version": __version__,

@@ -61,8 +61,8 @@ class TaskTables:
             if source not in (None, own)
         }
 
-    def save(self, task: TaskId, name: str, table: TaskTable) -> None:
-        """Save a task's data file, column mapping and prediction settings to config.toml."""
+    def save(self, task: TaskId, name: str, before: TaskTable, table: TaskTable) -> None:
+        """Save the changes to a task's settings in config.toml since they were read as `before`."""
         is_name_taken = False
         for other in group_tasks(self._get_node().tasks())["task"]:
             ids = (other["id"], *other["former_ids"])
@@ -73,8 +73,7 @@ class TaskTables:
                 is_name_taken = True
             else:
                 self._sources.release_name(TaskId(bytes.fromhex(other["id"])), name)
-        before = self._sources.table(task, name)
-        self._sources.save_table(task, name, table, is_name_taken=is_name_taken)
+        self._sources.save_table(task, name, before, table, is_name_taken=is_name_taken)
         for known in self._get_node().tasks():
             if known["id"] == task.hex():
                 self._datasets.remember_table(before, table, known)

@@ -6,7 +6,9 @@ name, which outlives the id. `peer/operations/acceptance/` starts from that reco
 
 from __future__ import annotations
 
+import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, get_args
 
@@ -26,7 +28,7 @@ from ..home.dataset_mappings import WantedColumn
 from ..home.datasets import Dataset
 from ..home.declined_tasks import DeclinedRequests
 from ..home.standing_grants import list_readable_grants, separate_ends
-from ..home.withheld_columns import list_local_names, list_unread, withhold
+from ..home.withheld_columns import list_local_names, list_unread, list_withheld_by
 from ..home.work_records import (
     WorkKind,
     WorkRecord,
@@ -88,6 +90,13 @@ class WorkHistory:
         self._datasets = datasets
         self._declined = declined
         self._get_node = get_node
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    def get_lock(self, work_id: bytes) -> asyncio.Lock:
+        """Return the lock under which the owner's acceptances of one name follow each other, so
+        that each starts from the result of the last. Raises ControlError.
+        """
+        return self._locks[self.find_work(work_id).name]
 
     def list_work(self) -> list[Work]:
         """Return the tasks from the oldest to the newest, followed by the studies."""
@@ -106,12 +115,16 @@ class WorkHistory:
                 return work
         raise ControlError("The request no longer exists.", "chinwag inbox", Exit.REFUSED)
 
+    def find_named_record(self, kind: WorkKind, name: str) -> WorkRecord:
+        """Return the last decision under a name. Raises ControlError."""
+        return self._follow_core().get(kind, {}).get(name, WorkRecord())
+
     def find_record(self, work: Work) -> WorkRecord:
         """Return the record from which an acceptance of some work starts. Raises ControlError.
 
         That is the record of its name, unless the work is in force beside a later namesake.
         """
-        record = self._follow_core().get(work.kind, {}).get(work.name, WorkRecord())
+        record = self.find_named_record(work.kind, work.name)
         if work.is_accepted and record.id not in work.ids:
             record = self._copy_acceptance(work, WorkRecord())
         elif work.is_accepted:
@@ -141,14 +154,20 @@ class WorkHistory:
         absent = [name for name in record.absent if name not in withheld]
         self._store(work, replace(record, absent=absent, shared=list(shared)))
 
+    def note_permission(self, work_id: bytes) -> None:
+        """Let the Python API accept the present revision of a task. Raises ControlError."""
+        work = self.find_work(work_id)
+        record = self.find_named_record(work.kind, work.name)
+        self._store(work, replace(record, permitted_id=work.original_id))
+
     def note_refusal(self, work_id: bytes) -> None:
         """Record that the owner has left or declined some work. A failure is only logged, because
         nothing may keep an owner from leaving.
         """
         try:
             work = self.find_work(work_id)
-            record = self._follow_core().get(work.kind, {}).get(work.name, WorkRecord())
-            self._store(work, self._copy_refusal(work, record))
+            record = self.find_named_record(work.kind, work.name)
+            self._store(work, self._copy_refusal(work, replace(record, permitted_id="")))
         except ControlError as error:
             log.error("the decision was not recorded: %s", error.sentence)
 
@@ -249,7 +268,7 @@ class WorkHistory:
                     named[name] = replace(named.get(name, WorkRecord()), is_left=True)
 
     def _collect_withheld(self, decided: Sequence[tuple[Work, WorkRecord]]) -> None:
-        """Give each dataset, once, the columns that its stored tasks and studies withhold."""
+        """Withhold, once for each dataset, the columns that its stored work does not read."""
         registry = self._datasets.registry
         if all(dataset.has_collected_withheld for dataset in registry.load()):
             return
@@ -260,10 +279,11 @@ class WorkHistory:
                     continue
                 # The saved mapping still has the entries of work that has ended.
                 aliases = dataset.mapping.aliases
-                withhold(dataset, list_unread(aliases, aliases, dataset))
+                dataset.withheld += list_withheld_by(aliases, aliases, dataset)
                 for work, record, read in readers:
                     if read is not None and read.id == dataset.id:
-                        withhold(dataset, list_unread(record.mapping, work.column_names, dataset))
+                        names = work.column_names
+                        dataset.withheld += list_withheld_by(record.mapping, names, dataset)
                 dataset.has_collected_withheld = True
 
 

@@ -271,5 +271,5 @@ def _translate_sqlite_error(folder: Path, code: int, text: str) -> StoreError:
 
 def _disk_full_error(folder: Path) -> StoreFull:
     return StoreFull(
-        f"There is no room left to write in {folder}.", "make room, then: chinwag start"
+        f"There is no room left on the disk to write in {folder}.", "make room, then: chinwag start"
     )

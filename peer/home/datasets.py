@@ -11,22 +11,24 @@ from __future__ import annotations
 
 import os
 import re
-import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from ..tabular.io.source_spec import Source
+from ..tabular.mapping.column_names import fold_name
 from ..text.errors import ControlError, Exit
-from .atomic_files import make_private_folder, write_atomic
+from .atomic_files import write_atomic
 from .dataset_mappings import SavedMapping
-from .file_locks import acquire_file_lock
+from .settings_lock import lock_settings
 
 FILE: Final = "datasets.json"
-LOCK_FILE: Final = "datasets.lock"
+
+WITHHELD_FILE: Final = "withheld-columns.json"
+"""The names of the columns that the owner withholds on this device."""
 
 FEEDS_FOLDER: Final = "feeds"
 """The folder of the tables that `peer.feeds` keeps up to date. That package is loaded only if the
@@ -35,11 +37,6 @@ folder exists.
 
 FRAMES_FOLDER: Final = "rows"
 """The folder of the rows that estimators have given to tasks, in one file for each task."""
-
-LOCK_TIMEOUT_S: Final = 30.0
-"""Seconds for which a writer waits for another one. No table is read while the lock is held, so
-waits are short.
-"""
 
 
 class StoredEncoding(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -80,12 +77,13 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
         None until the owner of a dataset that release 0.15.0 has registered is known to need no
         question about its encoding.
     withheld
-        The columns that no later task or study reads, unless its own mapping names them.
+        A copy of the device's withheld columns, also in this file's spelling. After a rollback,
+        release 0.16.0 reads only these.
     has_collected_withheld
         True once the columns that stored tasks and studies withhold have been added to `withheld`.
     parent
-        For the rows that `fit` has stored, the id of the dataset whose withheld columns and budget
-        apply to them.
+        For the rows that `fit` has stored, the id of the dataset whose aliases and budget apply to
+        them.
     is_kept
         True if the owner added the dataset explicitly. Its stored upload is then kept while nothing
         uses it.
@@ -120,6 +118,28 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
     is_removed: bool = False
 
 
+class WithheldColumns(msgspec.Struct, frozen=True):
+    """Names of local columns that no later work reads. They match as the reader's names do."""
+
+    names: tuple[str, ...] = ()
+
+    @classmethod
+    def from_names(cls, names: Iterable[str]) -> WithheldColumns:
+        """Keep the first spelling of each name."""
+        spellings: dict[str, str] = {}
+        for name in names:
+            spellings.setdefault(fold_name(name), name)
+        return cls(tuple(spellings.values()))
+
+    def __contains__(self, name: object) -> bool:
+        return fold_name(str(name)) in map(fold_name, self.names)
+
+    def select(self, columns: Iterable[str]) -> list[str]:
+        """Return those of a file's columns that are withheld."""
+        keys = set(map(fold_name, self.names))
+        return [name for name in columns if fold_name(name) in keys]
+
+
 class DatasetRegistry:
     """Reader and writer of the datasets in one home folder. All methods raise ControlError if the
     registry file is unusable.
@@ -131,14 +151,7 @@ class DatasetRegistry:
 
     def load(self) -> list[Dataset]:
         """Return all datasets in the order of their registration, including the removed ones."""
-        try:
-            return msgspec.json.decode(self._path.read_bytes(), type=list[Dataset])
-        except FileNotFoundError:
-            return []
-        except (OSError, msgspec.DecodeError) as error:
-            raise ControlError(
-                f"{self._path} cannot be read: {error}.", "restore it from a backup", Exit.FAILED
-            ) from None
+        return _read_list(self._path, Dataset)
 
     def list_current(self) -> list[Dataset]:
         """Return the datasets that have not been removed."""
@@ -185,24 +198,67 @@ class DatasetRegistry:
             if dataset is not None:
                 dataset.headers.pop(Source.parse(source).layout.get("header", ""), None)
 
+    def load_withheld(self) -> WithheldColumns:
+        """Return the columns that the owner withholds on this device.
+
+        They include those of each dataset, which is all that an earlier release has stored, whether
+        before an upgrade or during a rollback.
+        """
+        return self._join_withheld(self.load())
+
+    def change_withheld(self, added: Iterable[str] = (), removed: Iterable[str] = ()) -> None:
+        """Withhold further columns on this device, and stop withholding others."""
+        released = WithheldColumns.from_names(removed)
+        with self.edit() as datasets:
+            before = self.load_withheld()
+            kept = [name for name in before.names if name not in released]
+            after = WithheldColumns.from_names([*kept, *added])
+            if after != before:
+                write_atomic(self._home / WITHHELD_FILE, msgspec.json.encode(after.names))
+                for dataset in datasets:
+                    dataset.withheld = []
+
     @contextmanager
     def edit(self) -> Iterator[list[Dataset]]:
         """Yield all datasets for modification in place, and store them if the block changes any and
-        raises no exception.
+        raises no exception. Calls must not be nested.
         """
         try:
-            make_private_folder(self._home)
-            with closing(acquire_file_lock(self._home / LOCK_FILE, LOCK_TIMEOUT_S)):
+            with lock_settings(self._home):
                 datasets = self.load()
                 before = msgspec.json.encode(datasets)
                 yield datasets
+                self._copy_withheld(datasets)
                 after = msgspec.json.encode(datasets)
                 if after != before:
                     write_atomic(self._path, after)
-        except (OSError, sqlite3.Error) as error:
+        except OSError as error:
             raise ControlError(
                 f"{self._path} cannot be written: {error}.", "free some disk space", Exit.FAILED
             ) from None
+
+    def _join_withheld(self, datasets: Sequence[Dataset]) -> WithheldColumns:
+        names = _read_list(self._home / WITHHELD_FILE, str)
+        names += [name for dataset in datasets for name in dataset.withheld]
+        return WithheldColumns.from_names(names)
+
+    def _copy_withheld(self, datasets: Sequence[Dataset]) -> None:
+        withheld = self._join_withheld(datasets)
+        for dataset in datasets:
+            spellings = [*withheld.names, *withheld.select(dataset.columns)]
+            dataset.withheld = list(dict.fromkeys(spellings))
+
+
+def _read_list[T](path: Path, item_type: type[T]) -> list[T]:
+    """Return the list in a JSON file, which is empty if there is no file. Raises ControlError."""
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=list[item_type])  # type: ignore[valid-type]
+    except FileNotFoundError:
+        return []
+    except (OSError, msgspec.DecodeError) as error:
+        raise ControlError(
+            f"{path} cannot be read: {error}.", "restore it from a backup", Exit.FAILED
+        ) from None
 
 
 def is_frame(home: Path, source: str) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hmac
 import secrets
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -30,9 +31,22 @@ def create_token(path: Path) -> None:
     write_atomic(path, secrets.token_urlsafe(32).encode())
 
 
+def list_token_paths(home: Path) -> list[Path]:
+    """Return the file of each token, which is named after its task."""
+    return sorted((home / FOLDER).glob("[0-9a-f]" * 64))
+
+
+def delete_tokens(home: Path, task_ids: Collection[str]) -> bool:
+    """End the tokens of some tasks, and return True if there was one. Raises OSError."""
+    paths = [path for path in list_token_paths(home) if path.name in task_ids]
+    for path in paths:
+        path.unlink(missing_ok=True)
+    return bool(paths)
+
+
 def find_token_task(home: Path, token: bytes) -> str | None:
     """Return the id of the task for which a token is valid, or None."""
-    for path in (home / FOLDER).glob("[0-9a-f]" * 64):
+    for path in list_token_paths(home):
         with suppress(OSError):
             if len(token) >= MIN_LENGTH and hmac.compare_digest(token, path.read_bytes().strip()):
                 return path.name

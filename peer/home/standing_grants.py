@@ -31,7 +31,7 @@ FILE: Final = "standing-grants.json"
 SIGNATURE_PREFIX: Final = b"chinwag/1 standing grant\0"
 """Domain separation prefix, which prevents the signature from being valid in any other context."""
 
-GrantState = Literal["active", "ended", "revoked", "damaged"]
+GrantState = Literal["active", "ended", "revoked", "damaged", "resting"]
 
 
 class Statement(msgspec.Struct, frozen=True):
@@ -92,15 +92,23 @@ class StandingGrant(msgspec.Struct):
         own = self.statement.terms
         return (own.device, own.dataset) == (terms.device, terms.dataset)
 
-    def get_state(self, key: Ed25519PrivateKey, now: float) -> GrantState:
-        """Return whether the grant is in force for the device with this key."""
+    def get_state(self, key: Ed25519PrivateKey, now: float, valid_from: float = 0.0) -> GrantState:
+        """Return whether the grant is in force for the device with this key.
+
+        A grant from before `valid_from` comes from a restored backup, and may have been revoked
+        since. It rests, unless it is for one of the owner's own devices.
+        """
         if self.revoked_at is not None:
             return "revoked"
         try:
             key.public_key().verify(self.signature, SIGNATURE_PREFIX + self.text.encode())
         except InvalidSignature:
             return "damaged"
-        return "ended" if self.statement.terms.has_ended(now) else "active"
+        statement = self.statement
+        if statement.terms.has_ended(now):
+            return "ended"
+        is_mine = statement.terms.open_tasks
+        return "resting" if statement.at < valid_from and not is_mine else "active"
 
 
 def load_standing_grants(home: Path) -> list[StandingGrant]:

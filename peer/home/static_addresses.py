@@ -6,7 +6,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from .config import Home, load_config, save_config
+from .config import Home, load_config
+from .config_changes import save_changes
 
 
 def save_static_addresses(home: Home, addresses: Iterable[str]) -> None:
@@ -19,4 +20,4 @@ def save_static_addresses(home: Home, addresses: Iterable[str]) -> None:
     dialable = [text for text in addresses if "%" in text or not text.startswith("[fe80:")]
     static = tuple(dict.fromkeys([*config.peer.static, *dialable]))
     peer = msgspec.structs.replace(config.peer, static=static)
-    save_config(home, msgspec.structs.replace(config, peer=peer))
+    save_changes(home, config, msgspec.structs.replace(config, peer=peer))

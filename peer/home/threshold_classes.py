@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from .atomic_files import write_atomic
+from .settings_lock import lock_settings
 
 FILE_NAME: Final = "threshold-classes.json"
 
@@ -26,6 +27,7 @@ def load_threshold_classes(home: Path) -> dict[str, str]:
 
 def save_threshold_class(home: Path, key: str, positive: str | None) -> None:
     """Store the class of one task, or delete it if `positive` is None. Raises OSError."""
-    classes = {**load_threshold_classes(home), key: positive}
-    kept = {task: label for task, label in classes.items() if label is not None}
-    write_atomic(home / FILE_NAME, msgspec.json.encode(kept))
+    with lock_settings(home):
+        classes = {**load_threshold_classes(home), key: positive}
+        kept = {task: label for task, label in classes.items() if label is not None}
+        write_atomic(home / FILE_NAME, msgspec.json.encode(kept))

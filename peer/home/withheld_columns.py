@@ -1,10 +1,9 @@
-"""The columns that the owner of a dataset withholds from every later task and study.
+"""The mapping entries by which an owner withholds a column from every later task and study.
 
-A mapping entry such as `hiv=NA` has two meanings. If the file has the column, the entry withholds
-it. Otherwise it only stands in for an absent column, which a later export may supply. A dataset
-therefore lists its withheld columns apart from its saved mapping, by their local names.
-
-The reader matches names in any case, so this module does too.
+An entry such as `hiv=NA` has two meanings. If the file has the column, the entry withholds it.
+Otherwise it only stands in for an absent column, which a later export may supply. The device
+therefore lists its withheld columns apart from any mapping, by their local names
+(`DatasetRegistry.load_withheld`).
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from ..tabular.mapping.column_names import ABSENT
 from .dataset_mappings import is_number_or_missing
-from .datasets import Dataset
+from .datasets import Dataset, WithheldColumns
 
 
 def list_unread(
@@ -37,30 +36,36 @@ def list_local_names(dataset: Dataset | None, name: str) -> list[str]:
     return [local for local in dataset.columns if local.casefold() in spellings]
 
 
-def find_withheld(dataset: Dataset | None, local_name: str) -> str | None:
-    """Return the withheld column of a dataset that has this name in any case, or None."""
-    withheld = () if dataset is None else dataset.withheld
-    if dataset is not None and local_name in dataset.columns:
-        return local_name if local_name in withheld else None
-    return next((each for each in withheld if each.casefold() == local_name.casefold()), None)
+def list_withheld_by(
+    mapping: Mapping[str, str], names: Iterable[str], dataset: Dataset | None
+) -> list[str]:
+    """Return the columns of a dataset that a mapping keeps from those of a card, `names`."""
+    unread = list_unread(mapping, names, dataset)
+    return [local for name in unread for local in list_local_names(dataset, name)]
 
 
-def withhold(dataset: Dataset, names: Iterable[str]) -> None:
-    """Withhold the columns of a dataset that stand for these columns of a card."""
-    local_names = [local for name in names for local in list_local_names(dataset, name)]
-    dataset.withheld = list(dict.fromkeys([*dataset.withheld, *local_names]))
+def find_withheld_reads(
+    mapping: Mapping[str, str],
+    names: Collection[str],
+    dataset: Dataset | None,
+    withheld: WithheldColumns,
+    *,
+    has_frame: bool = False,
+) -> dict[str, str]:
+    """Return {card's column: local column} for each withheld column that a mapping would read.
 
-
-def apply_dataset_entries(dataset: Dataset, mapping: Mapping[str, str]) -> dict[str, str]:
-    """Withhold or release the columns that the owner's entries for a dataset itself name, and
-    return the other entries.
+    A data frame has the card's names, which the aliases of its `dataset` translate.
     """
-    unread = list_unread(mapping, mapping, dataset)
-    withheld = [name for name in unread if list_local_names(dataset, name)]
-    withhold(dataset, withheld)
-    released = {find_withheld(dataset, key) for key, value in mapping.items() if value in ("", key)}
-    dataset.withheld = [local for local in dataset.withheld if local not in released]
-    return {key: value for key, value in mapping.items() if key not in withheld}
+    reads = {}
+    unread = list_unread(mapping, names, dataset)
+    for name in names:
+        local_names = [mapping.get(name) or name]
+        if has_frame:
+            local_names += list_local_names(dataset, name)
+        found = withheld.select(local_names)
+        if found and name not in unread:
+            reads[name] = found[0]
+    return reads
 
 
 def drop_columns(mapping: Mapping[str, str], names: Collection[str]) -> dict[str, str]:

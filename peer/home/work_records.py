@@ -6,6 +6,7 @@ knows it by its name, so the restrictions are kept by name.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, Literal
 
@@ -39,9 +40,12 @@ class WorkRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         The card's columns that `mapping` replaces only because the file lacked them. Any other
         column that it replaces by NA or a constant is withheld.
     shared
-        The dataset's withheld columns that the owner has shared with this work only.
+        The withheld columns that the owner has shared with this work only.
     exposure
         What the work disclosed, if it was a task with a built-in model.
+    permitted_id
+        The original id of a task that the owner lets the Python API accept, whatever the rest of
+        the record says.
     """
 
     id: str = ""
@@ -55,10 +59,16 @@ class WorkRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     absent: list[str] = []
     shared: list[str] = []
     exposure: Exposure | None = None
+    permitted_id: str = ""
 
     @property
     def grant(self) -> Grant:
         return Grant.read(self.terms) if self.terms else Grant()
+
+    @property
+    def inherited_grant(self) -> Grant:
+        """The terms of a later namesake, which gets the restrictions and nothing else."""
+        return replace(self.grant, publish=None, standing="", standing_until=None)
 
 
 WorkKind = Literal["task", "study"]

@@ -15,6 +15,7 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing
+from dataclasses import replace
 from typing import Final, Protocol
 
 from protocol.light_dataclasses import dataclass
@@ -67,6 +68,16 @@ timeout in seconds.
 
 JoinerFactory = Callable[[bytes], Joiner]
 """A function that starts the join handshake, given the certificate that the listener presented."""
+
+
+class Unconfirmed(ControlError):
+    """Raised while the owner of `inviter` has yet to confirm the new device `peer`."""
+
+    def __init__(self, inviter: bytes, peer: bytes) -> None:
+        sentence = "The inviter's owner has yet to confirm this device."
+        super().__init__(sentence, "on the inviter: chinwag admit", Exit.REFUSED)
+        self.inviter = inviter
+        self.peer = peer
 
 
 class Locator(Protocol):
@@ -163,8 +174,13 @@ async def join(
     connect_relay: RelayConnector | None = None,
     own_id: bytes | None = None,
     locator: Locator | None = None,
+    secret: bytes | None = None,
+    expires: float | None = None,
 ) -> Identity:
     """Join a network with an invite link and return the new identity.
+
+    After `Unconfirmed`, repeat the call with the same 64 random bytes as `secret`. The request is
+    then good until `expires`, instead of the end of the invite.
 
     If the inviter cannot be reached directly, `connect_relay` is used to try `brokers` and then any
     broker named in the link. Without `connect_relay`, only direct addresses are tried, and without
@@ -179,11 +195,12 @@ async def join(
             ),
             Exit.USAGE,
         )
-    key_seed = os.urandom(32)
-    authority_seed = os.urandom(32)
+    seeds = secret or os.urandom(64)
+    if expires is not None:
+        invite = replace(invite, expires=int(expires))
 
     def make_joiner(listener: bytes) -> Joiner:
-        return Joiner(invite, listener, name, key_seed, authority_seed, wall())
+        return Joiner(invite, listener, name, seeds[:32], seeds[32:], wall())
 
     return await _try_endpoints(invite, make_joiner, brokers, wall, connect_relay, locator)
 
@@ -391,6 +408,8 @@ def _build_unreachable_error(invite: Invite, failures: Mapping[str, str]) -> Con
 
 
 def _build_refusal_error(joiner: Joiner) -> ControlError:
+    if joiner.code == CloseCode.UNCONFIRMED:
+        return Unconfirmed(joiner.inviter, joiner.peer)
     sentence = format_sentence(joiner.error or "")
     if joiner.code == CloseCode.VERSION:
         return ControlError(

@@ -20,6 +20,9 @@ WORDS: Final = tuple(Path(__file__).with_name("words.txt").read_text("ascii").sp
 distinguish when read aloud.
 """
 
+NO_NETWORK: Final = bytes(32)
+"""The network id in the words of a guest, which learns the real one only with its certificate."""
+
 WORD_COUNT: Final = 3
 
 SCRYPT_COST: Final = 2**14

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from protocol.cards.task_notices import NOTICES
 from protocol.membership.identity import PeerId
+from protocol.membership.membership_messages import MEMBERSHIP
 
 from ..core.events import Event, ExtensionCommand, TaskId
 from ..core.notifications import CommandRejected
@@ -27,6 +28,13 @@ async def submit_command(daemon: Daemon, event: Event) -> None:
             reason = notice.reason
             message = UserMessage(format_sentence(reason), format_sentence(get_plain_text(reason)))
             raise ControlError(message, None, Exit.REFUSED)
+
+
+async def note_restriction(daemon: Daemon) -> None:
+    """Let the neighbours hold a record that is newer than a restriction of the owner's, so that
+    this device notices the restore of an earlier backup.
+    """
+    await daemon.ask(ExtensionCommand(MEMBERSHIP, "sign-record", {}))
 
 
 def explain_task_limit(daemon: Daemon) -> ControlError:

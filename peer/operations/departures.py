@@ -11,9 +11,10 @@ from ..core.release_rule.coordinator import DELETE_UNUSED_COPIES, LedgerCoordina
 from ..core.studies.coordinator import Studies
 from ..home.datasets import FRAMES_FOLDER, is_feed_table, is_frame
 from ..home.model_checkpoints import locate_checkpoint
+from ..home.prediction_tokens import delete_tokens
 from ..tabular.io.source_spec import Source
 from ..text.errors import ControlError, Exit
-from .commands import submit_command
+from .commands import note_restriction, submit_command
 
 if TYPE_CHECKING:
     from ..daemon.process_lifecycle import Daemon
@@ -32,10 +33,14 @@ async def leave_task(
     if not erase:
         return []
     work = daemon.history.find_work(task)
+    namesakes = [each for each in daemon.history.list_work() if each.name == work.name]
     try:
+        delete_tokens(daemon.home.path, [each for other in namesakes for each in other.ids])
         daemon.dismissed.restore(work.original_id, None)
     except OSError as error:
-        sentence = f"The task is erased, but its dismissed doubts remain: {error.strerror}."
+        sentence = (
+            f"The task is erased, but its tokens or dismissed doubts remain: {error.strerror}."
+        )
         raise ControlError(sentence, "free some disk space", Exit.FAILED) from None
     folder = daemon.home.path / FRAMES_FOLDER
     sources = {str(folder / f"{each[:16]}.csv") for each in work.ids}
@@ -56,6 +61,7 @@ async def leave_study(daemon: Daemon, study: bytes) -> None:
     """Decline or leave a study. Raises ControlError."""
     await submit_command(daemon, ExtensionCommand(Studies.name, "leave", {"study": study}))
     daemon.history.note_refusal(study)
+    await note_restriction(daemon)
 
 
 async def remove_dataset(daemon: Daemon, reference: str) -> None:

@@ -102,7 +102,8 @@ class Acceptance(ServingChoice, frozen=True):
     Omitted fields keep the value that they last had for a task of this name, or default to [rows]
     in config.toml. So do the entries of `map`, where an empty value removes one. If `at_once` is
     true, the data is aggregated immediately, even if other members could then infer it by
-    subtracting two aggregates. `proposal` is added to the task's card first.
+    subtracting two aggregates. `proposal` is added to the task's card first. `share` names the
+    task's columns that it may read although this device withholds them. No entry of `map` does.
 
     The Python API sets `caller`. With "fit", the request only gives rows to an accepted task. With
     "accept", it cannot undo a refusal or agree to more than the owner last did.
@@ -120,6 +121,7 @@ class Acceptance(ServingChoice, frozen=True):
     sample_weight: str | None = None
     proposal: Proposal | None = None
     caller: Caller = "owner"
+    share: tuple[str, ...] = ()
 
 
 class Departure(RequestModel, frozen=True):

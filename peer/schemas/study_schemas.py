@@ -42,13 +42,15 @@ class StudyAcceptance(RequestModel, frozen=True):
 
     With `review`, each query needs the owner's approval. With `optional`, the owner waives the
     release rule. The file, the mapping and the review of the last study of this name stay unless
-    the request changes them. An empty value in `map` removes an entry.
+    the request changes them. An empty value in `map` removes an entry. `share` names the study's
+    columns that it may read although this device withholds them.
     """
 
     source: str | None = None
     map: dict[str, str] = field(default_factory=dict)
     optional: bool = False
     review: bool | UnsetType = UNSET
+    share: tuple[str, ...] = ()
 
 
 class StudyStart(RequestModel, frozen=True):

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
 from itertools import chain, compress, islice
@@ -68,7 +68,7 @@ def inspect_source(
     units: Mapping[str, str] | None = None,
     define: Sequence[str] = (),
     where: Sequence[str] = (),
-    withheld: Collection[str] = (),
+    withheld: Container[str] = (),
 ) -> dict[str, Any]:
     """Profile a source and propose a task for it, returning a JSON-serializable dict.
 
@@ -93,11 +93,12 @@ def inspect_source(
     profile = replace(profile, units={**profile.units, **(units or {})})
     card, obstacle = None, _describe_empty_target(profile)
     needed = [chosen, *(column.name for column in definitions.columns)] if definitions else [chosen]
-    for name in set(withheld).intersection(needed):
+    unread = [name for name in table.names if name in withheld]
+    for name in set(unread).intersection(needed):
         obstacle = f"The task would need the column {name}, which you withhold."
     try:
         if chosen is not None and obstacle is None:
-            fields = derive_card_fields(profile, leave_out=withheld, min_classes=1)
+            fields = derive_card_fields(profile, leave_out=unread, min_classes=1)
             card = propose_card(omit_classes(fields, find_rare_classes(fields, profile.classes)))
             profile = replace(profile, notes=(*profile.notes, *warn_of_lost_gaps(fields, profile)))
     except DataError as error:
@@ -137,7 +138,7 @@ def inspect_source(
     about |= _group_notes([*profile.problems, *profile.notes], overrides)
     if card:
         fields = derive_card_fields(
-            profile, leave_out=withheld, min_classes=1, keep_single_categories=True
+            profile, leave_out=unread, min_classes=1, keep_single_categories=True
         )
         extended = propose_card(fields)
         about["extensible_columns"] = extended["columns"][len(card["columns"]) :]

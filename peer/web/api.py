@@ -155,6 +155,7 @@ class Api:
         }
         application = Starlette(routes=self._routes, exception_handlers=handlers)
         application.state.home = self._daemon.home
+        application.state.daemon = self._daemon
         return AuthMiddleware(application, token, sessions, metrics_token, self._daemon.home.path)
 
     @cached_property
@@ -296,8 +297,9 @@ class Api:
         task_lifecycle.reject_revised(request, summary)
         if params.proposal is not None:
             task_lifecycle.require_extensible(summary)
-        plan = await plan_acceptance(self._daemon, task, params)
-        report = await apply_acceptance(self._daemon, plan)
+        async with self._daemon.history.get_lock(task):
+            plan = await plan_acceptance(self._daemon, task, params)
+            report = await apply_acceptance(self._daemon, plan)
         accepted = {"id": self._daemon.node.lineage.find_newest(task).hex()}
         if isinstance(report, RowsOpened):
             return accepted | {"report": report.to_json()}

@@ -22,7 +22,7 @@ PATH_PREFIXES: Final = {
     "app_steps": ("/tasks/",),
     "boosting_privacy_limits": ("/tree-limits",),
     "custom_models": ("/custom-tasks", "/tasks/"),
-    "datasets": ("/data", "/default-updates", "/tasks/"),
+    "datasets": ("/data", "/default-updates", "/tasks/", "/withheld-columns"),
     "device_name": ("/name",),
     "disclosure_approvals": ("/approvals", "/tasks/"),
     "doubts": ("/tasks/",),

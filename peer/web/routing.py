@@ -15,8 +15,9 @@ from starlette.responses import Response
 from starlette.routing import Match, Route
 from starlette.types import Scope
 
-from ..core.events import TaskId
+from ..core.events import AnswerToken, TaskId
 from ..local_api.api_client import API, match_tasks
+from ..operations.commands import submit_command
 from ..schemas.requests import RequestModel, parse_body
 from ..schemas.responses import ResponseModel
 from ..text.errors import ControlError, Exit, NotFound
@@ -70,7 +71,10 @@ class ApiRoute(Route):
                 arguments.append(parse_query(request, query_type))
             if body_type is not None:
                 arguments.append(await read_json_body(request, body_type))
-            return self.build_response(await endpoint(request, *arguments))
+            response = self.build_response(await endpoint(request, *arguments))
+            if request.scope.get(TOKEN_TASK) is not None:
+                await _release_answer(request, response)
+            return response
 
         super().__init__(API + path, respond, methods=[method])
         self.method, self.description = method, inspect.getdoc(endpoint) or ""
@@ -101,6 +105,13 @@ class ApiRoute(Route):
 
 json_route = ApiRoute
 """The name used for `ApiRoute` in route tables, where nearly every route returns JSON."""
+
+
+async def _release_answer(request: Request, response: Response) -> None:
+    """Pass the answer for a prediction token through the egress gate. Raises ControlError."""
+    daemon: Daemon = request.app.state.daemon
+    task, _ = resolve_task(daemon, request, for_model=True)
+    await submit_command(daemon, AnswerToken(task, bytes(getattr(response, "body", b""))))
 
 
 async def read_json_body[B: RequestModel](request: Request, schema: type[B]) -> B:
@@ -142,8 +153,10 @@ def resolve_task(
     reference = request.path_params["id"]
     tasks = daemon.tasks()
     if (allowed := request.scope.get(TOKEN_TASK)) is not None:
-        named = match_tasks(tasks, reference)
-        tasks = [task for task in named if allowed in (task["id"], *task["former_ids"])]
+        # The token's own task comes first, because an offered namesake must not take its name.
+        own = [task for task in tasks if allowed in (task["id"], *task["former_ids"])]
+        accepted = [task for task in tasks if task["decision"] == "accepted" or task in own]
+        tasks = [task for task in match_tasks(accepted, reference) if task in own]
         if not tasks:
             raise RequestRefused(403, "This token is for another task.", None, Exit.REFUSED)
     decided = [task for task in tasks if task["decision"] != "offered" or task["former_ids"]]

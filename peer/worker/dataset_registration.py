@@ -13,7 +13,7 @@ import shlex
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain, islice
+from itertools import chain, compress, islice
 from pathlib import Path
 from typing import Final
 
@@ -32,11 +32,12 @@ from ..home.datasets import (
     merge_budgets,
     split_source,
 )
-from ..home.withheld_columns import apply_dataset_entries
+from ..home.withheld_columns import list_withheld_by
 from ..learning.errors import DataError
 from ..tabular.io.file_validation import LEGACY_ENCODING, source_id, source_label
 from ..tabular.io.source_spec import Source
 from ..tabular.io.table import Table, process_table
+from ..tabular.mapping.column_names import fold_name
 from ..text.errors import ControlError
 from ..text.user_messages import get_cause
 from .declared_headers import check_declared_header
@@ -163,15 +164,6 @@ def predict_dataset(home: Path, source: str) -> Dataset:
     return dataset
 
 
-def list_withheld(home: Path, source: str) -> list[str]:
-    """Return the columns that the owner withholds from a source, or from a dataset whose rows it
-    repeats. Raises DataError.
-    """
-    if not any(dataset.withheld for dataset in DatasetRegistry(home).load()):
-        return []
-    return predict_dataset(home, source).withheld
-
-
 def load_saved_mapping(home: Path, source: str) -> SavedMapping:
     """Return the recodes and units that a source's dataset has saved for the columns that the
     source has now. Raises DataError.
@@ -245,6 +237,8 @@ def add_dataset(
             dataset.is_kept = True
             _update(home, datasets, dataset, inspection, repeated)
             _remember_entries(dataset, mapping)
+        released = [key for key, value in mapping.items() if not value]
+        DatasetRegistry(home).change_withheld(removed=released)
         check_declared_header(home, dataset, restore_encoding(home, dataset, Source.parse(source)))
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
@@ -283,18 +277,22 @@ def inspect_file(
     with_sketch: bool = True,
     count_rows: bool = False,
     dataset_name: str | None = None,
+    columns: Collection[str] | None = None,
 ) -> Inspection:
     """Read the column names of a source and, on request, hash its first rows. `count_rows` hashes
     all of them. Raises DataError.
 
     A file without a header gets the column names of the source's dataset, or of the dataset
-    `dataset_name`.
+    `dataset_name`. If folded names are given as `columns`, only those are hashed.
     """
 
     def scan(table: Table) -> Inspection:
         max_rows = None if count_rows else max(MAX_SKETCHED_CELLS // len(table.names), SKETCH_SIZE)
         blocks = table.blocks() if with_sketch else ()
-        rows = chain.from_iterable(zip(*block.columns, strict=True) for block in blocks)
+        is_hashed = [columns is None or fold_name(name) in columns for name in table.names]
+        rows = chain.from_iterable(
+            zip(*compress(block.columns, is_hashed), strict=True) for block in blocks
+        )
         values = hash_rows(islice(rows, max_rows))
         distinct = np.unique(values)
         # If most rows are duplicates, as in a table of a few categories, unrelated files have equal
@@ -324,18 +322,21 @@ def _find_repeated(home: Path, inspection: Inspection) -> set[str]:
     for other in datasets:
         if other is own:
             continue
+        found = inspection
+        known = set(map(fold_name, other.columns))
+        if known and known < set(map(fold_name, inspection.columns)):
+            if own is not None and own.budget == other.budget:
+                continue
+            # A column that an export has gained changes every hash, but not the people in its rows.
+            count_rows = inspection.rows is not None
+            found = inspect_file(home, inspection.source, count_rows=count_rows, columns=known)
         hashes = load_row_hashes(home, other.id)
-        if (
-            hashes is None
-            and inspection.rows is not None
-            and len(other.columns) == len(inspection.columns)
-        ):
+        is_comparable = found is not inspection or len(other.columns) == len(inspection.columns)
+        if hashes is None and inspection.rows is not None and is_comparable:
             hashes = _hash_dataset(home, other)
         # The sketch also remembers the rows of a file that has changed since it was registered.
         sketch = RowHashes.from_values(other.sketch, SKETCH_SIZE)
-        if inspection.hashes.repeats(sketch) or (
-            hashes is not None and inspection.hashes.repeats(hashes)
-        ):
+        if found.hashes.repeats(sketch) or (hashes is not None and found.hashes.repeats(hashes)):
             repeated.add(other.id)
     return repeated
 
@@ -389,7 +390,6 @@ def _find_or_create(
             dataset.mapping = msgspec.json.decode(
                 msgspec.json.encode(other.mapping), type=SavedMapping
             )
-            dataset.withheld = list(other.withheld)
             dataset.has_collected_withheld = other.has_collected_withheld
             dataset.split_by = other.split_by if other.split_by in inspection.columns else None
             dataset.split_time = (
@@ -479,7 +479,6 @@ def _repoint(
     if duplicate is not None:
         merge_budgets(datasets, kept=dataset.budget, merged=duplicate.budget)
         duplicate.is_removed = True
-        dataset.withheld = list(dict.fromkeys([*dataset.withheld, *duplicate.withheld]))
     path, _ = identify_location(dataset.source)
     former = [*dataset.former_locations, *((path, part) for part in dataset.parts)]
     dataset.former_locations = [
@@ -503,7 +502,11 @@ def _remember_entries(dataset: Dataset, mapping: Mapping[str, str]) -> None:
             problem = f"{source_label(dataset.source)} has no column {key.partition(':')[0] if ':' in key else value!r}."
             raise DataError(problem, "write --map THEIRS=OURS or --map COLUMN:CELL=VALUE")
         names.append(key)
-    remember_mapping(dataset.mapping, apply_dataset_entries(dataset, mapping), names)
+    # An entry that withholds a column must not replace the alias by which that column is found.
+    withholding = [key for key in mapping if list_withheld_by(mapping, [key], dataset)]
+    dataset.withheld += list_withheld_by(mapping, withholding, dataset)
+    entries = {key: value for key, value in mapping.items() if key not in withholding}
+    remember_mapping(dataset.mapping, entries, names)
 
 
 def _choose_name(datasets: Sequence[Dataset], source: str) -> str:

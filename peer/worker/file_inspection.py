@@ -15,7 +15,6 @@ from ..tabular.mapping.unmatched_values import list_unmatched_values
 from ..tabular.preview import inspect_source, preview
 from .dataset_registration import (
     add_saved_recodes,
-    list_withheld,
     load_saved_mapping,
     predict_budget,
 )
@@ -41,7 +40,7 @@ def profile_file(
         units=units,
         define=job.define,
         where=job.where,
-        withheld=[] if home is None else list_withheld(Path(home), source),
+        withheld=() if home is None else DatasetRegistry(Path(home)).load_withheld(),
     )
     profile["dataset"] = predict_budget(home, source)
     columns = [column["name"] for column in profile["columns"]]

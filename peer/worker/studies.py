@@ -66,12 +66,12 @@ from ..learning.errors import DataError, describe_os_error
 from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from ..learning.secagg.table_cell_hashes import Cells
 from ..tabular.io.file_validation import source_label
+from ..tabular.mapping.column_names import ABSENT
 from ..tabular.mapping.unit_conversion import UnitMismatch
 from ..text.unmatched_labels import format_unmatched
 from .algorithm_steps import advance_algorithm
 from .dataset_registration import (
     describe_shared_budget,
-    list_withheld,
     load_saved_mapping,
     register_source,
 )
@@ -120,8 +120,9 @@ def _infer_columns(job: InferStudyColumns, home: str) -> StudyColumnsInferred:
     saved = load_saved_mapping(Path(home), job.source)
     source = restore_header(home, job.source)
     columns = infer_columns(source, job.columns, job.person, list_recodes(saved), saved.units)
-    withheld = set(list_withheld(Path(home), job.source)) - set(job.columns)
-    return StudyColumnsInferred([each.encode() for each in columns if each.name not in withheld])
+    withheld = DatasetRegistry(Path(home)).load_withheld()
+    kept = [each for each in columns if each.name in job.columns or each.name not in withheld]
+    return StudyColumnsInferred([each.encode() for each in kept])
 
 
 def _read_rows(job: ReadStudyRows, study: bytes, home: str) -> StudyViewTaken | StudyFileRegistered:
@@ -228,7 +229,22 @@ def _answer(job: AnswerQuestion, study: bytes, home: str) -> Algorithm[JobOutput
         assert job.file is not None, "only an enrolled device has a view"
         frame, _ = _open_view(study, card, job.file, job.view, home)
         _write_copy(path, frame, job.keep)
-    return run_question(card, _read_copy(path), job, os.urandom)
+    frame = _read_copy(path)
+    _require_unread(frame, decode(Question, job.question), job.file)
+    return run_question(card, frame, job, os.urandom)
+
+
+def _require_unread(frame: Frame, question: Question, file: StudyFile | None) -> None:
+    """Raise DataError if a question would read frozen values of a column that is withheld now.
+
+    The core refuses such questions, unless the column was withheld before it kept that record.
+    """
+    mapping = {} if file is None else file.mapping
+    for column in question.columns:
+        is_withheld = mapping.get(column.name) == ABSENT != column.name
+        if is_withheld and not np.isnan(frame.values[column.name]).all():
+            sentence = f"The study's copy of the rows still has {column.name}, which you withhold."
+            raise DataError(sentence, "chinwag study refresh")
 
 
 def run_question(

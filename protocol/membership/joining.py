@@ -84,6 +84,12 @@ class BadLink(ValueError):
     """An invite link is malformed or incomplete. The message tells the user how to fix it."""
 
 
+GUEST_WAIT_S: Final = 86_400
+"""Seconds for which a joiner and its inviter wait for the confirmation of its words (SPEC 6.3.11).
+The inviter accepts connections without a certificate for so long.
+"""
+
+
 class JoinRefused(ValueError):
     """The inviter rejected a join request. The reason stays local, and the joiner receives only
     INVITE_REFUSED.
@@ -207,6 +213,8 @@ class Joiner:
         """True if the connection ended without an answer."""
         self._invite = invite
         self._key, self._authority_key = key_from_seed(key_seed), key_from_seed(authority_seed)
+        self.peer = peer_id(self._key)
+        self.inviter = invite.inviter
         self._join = Join(
             token=invite.token,
             name=name,
@@ -350,6 +358,8 @@ def _describe_close(code: int, reason: str) -> str:
     match code:
         case CloseCode.INVITE_REFUSED:
             return "the invite was used already, has expired or was withdrawn; ask for a new one"
+        case CloseCode.UNCONFIRMED:
+            return "the inviter's owner has yet to confirm this device"
         case CloseCode.VERSION:
             return "the inviter has another version of Chinwag; install the same version on both devices"
         case CloseCode.TIMEOUT:

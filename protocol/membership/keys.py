@@ -86,7 +86,12 @@ def raw_public_key(key: Ed25519PublicKey | Ed25519PrivateKey) -> bytes:
 
 def peer_id(key: Ed25519PublicKey | Ed25519PrivateKey) -> PeerId:
     """Compute a peer id by hashing the public key with SHA-256."""
-    return PeerId(hashlib.sha256(SPKI_PREFIX + raw_public_key(key)).digest())
+    return hash_raw_key(raw_public_key(key))
+
+
+def hash_raw_key(raw: bytes) -> PeerId:
+    """Compute the peer id of a raw public key, which need not be valid."""
+    return PeerId(hashlib.sha256(SPKI_PREFIX + raw).digest())
 
 
 def key_id(peer: PeerId) -> KeyId:

@@ -26,6 +26,7 @@ from peer.core.jobs import (
     UpdateWeights,
 )
 from peer.core.node import Node, NodeConfig
+from peer.core.notifications import IdentityRevoked, PeerRevoked, TaskLeft
 from peer.core.persisted_records import Apply, KeepLeaf, Prepare, Settle
 from peer.daemon.core_event_loop import MonotonicWallClock
 from protocol.custom_models.messages import CUSTOM
@@ -42,6 +43,9 @@ START: Final = 1_800_000_000.0
 
 CORE_FAILED_EVENT: Final = "brain.failed"
 """The kind of trace event recorded when the core raises an exception."""
+
+DEPARTURES: Final = (IdentityRevoked, PeerRevoked, TaskLeft)
+"""The notifications after which the status is checked."""
 
 JOB_S: Final[Mapping[type, float]] = {LoadRows: 0.02, ComputeStatistics: 0.01, UpdateWeights: 0.01}
 OTHER_JOB_S: Final = 0.005
@@ -224,6 +228,7 @@ class SimulatedHost:
         self.is_busy = True
         try:
             actions = self.node.handle(event, self.now(), has_backlog=bool(self._inbox))
+            self._check_status(event, actions)
         except Exception as error:
             # As in the real driver, an unhandled exception stops the daemon.
             self.context.on_event(
@@ -237,6 +242,17 @@ class SimulatedHost:
         if isinstance(event, ev.Trained) and isinstance(event.job, UpdateWeights):
             self._updated_task = event.task
         self._execute_actions(coalesce_sends(actions), 0, self.boots)
+
+    def _check_status(self, event: ev.Event, actions: list[Action]) -> None:
+        """Raise RuntimeError if a task cannot be described after a restart, a revocation or a
+        departure, which leave the parts of a node in their rarest states.
+        """
+        assert self.node is not None
+        has_restarted = self.boots > 1 and isinstance(event, ev.AddressesChanged)
+        if has_restarted or any(isinstance(action, DEPARTURES) for action in actions):
+            for task in self.node.describe_status(self.now())["tasks"]:
+                if task.get("is_undescribed"):
+                    raise RuntimeError(task["why"])
 
     def _execute_actions(self, actions: list[Action], first: int, boots: int) -> None:
         """Simulate the I/O that the peer's state machine requested (sends, disk writes, training

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from ...client import routes
+from ...client.own_columns import name_own_columns
 from ...client.responses import unwrap_response
 from ...client.task_lookup import find_task, match_entries
 from ...local_api.api_client import READ_TIMEOUT_S, Control
@@ -20,7 +21,7 @@ from ...text.formatting import join_names
 from ..activity_lists import describe_other_request, list_other_requests, review_other_request
 from ..membership.departures import warn_of_departures
 from ..root_command import Command, yes_option
-from .own_columns import fetch_mappings, name_own_columns
+from .own_columns import fetch_mappings
 
 if TYPE_CHECKING:
     from ...web.routes.disclosure_approvals import OpenApproval, OpenApprovals

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from ...client.responses import unwrap_response, view_response
+from ...consent.audit_log import TOKEN_HOLDER
 from ...consent.disclosure_kinds import describe_part
 from ...terminal.output import CommandOutput, format_time, get_output, truncate_text
 from ...text.formatting import format_bytes, plural
@@ -185,7 +186,7 @@ def _format_totals(
                 format_time(entry.until),
             ]
         )
-    devices = len({entry.to for entry in totals if entry.to})
+    devices = len({entry.to for entry in totals} - {None, TOKEN_HOLDER.hex()})
     summary = f"In all {format_bytes(sum(entry.bytes for entry in totals))} to {plural(devices, 'device')}."
     return [*out.table(rows), summary]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from ...client.own_columns import label_columns
 from ...terminal.output import CommandOutput, UserText, format_time
-from .own_columns import label_columns
 
 if TYPE_CHECKING:
     from ...consent.short_forms import ShortForm

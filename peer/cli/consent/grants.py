@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from ...client import routes
+from ...client.own_columns import label_columns
 from ...client.responses import unwrap_response, view_response
 from ...client.standing_grants import fetch_standing_grants
 from ...client.task_lookup import match_entries
@@ -26,7 +27,7 @@ from ..activity_handlers import create_handler
 from ..root_command import Command
 from ..tasks.resolve import fetch_activities
 from .grant_display import describe_disclosure, format_fields
-from .own_columns import fetch_mappings, label_columns
+from .own_columns import fetch_mappings
 from .standing_consent import format_standing_requests
 from .term_options import TermOptions, add_term_options
 
@@ -80,7 +81,7 @@ def grants(details: bool) -> None:
         )
     for standing in fetch_standing_grants(control):
         result.setdefault("standing", []).append(unwrap_response(standing))
-        if standing.state in ("active", "damaged") or standing.running:
+        if standing.state in ("active", "damaged", "resting") or standing.running:
             lines += _format_standing_grant(out, standing, has_details=details)
     out.print_result(result, *lines)
     if response.grants:
@@ -107,6 +108,8 @@ def _format_standing_grant(
         fields["now"] = (
             "nothing is accepted: this device did not sign the stored terms; give them again with chinwag allow"
         )
+    elif grant.state == "resting":
+        fields["now"] = "nothing is accepted: it comes from a backup; repeat chinwag allow"
     elif grant.state != "active":
         fields["now"] = f"{grant.state}; still taking part in {', '.join(grant.running)}"
     lines = format_fields(out, f"standing consent {grant.id[:8]} for {terms.device_name}", fields)

@@ -1,54 +1,37 @@
-"""The owner's own column names in a consent form, whose card uses the author's names."""
+"""The column mappings that a command asks the daemon about before it shows a consent form."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from ...client import routes
-from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import READ_TIMEOUT_S, Control
+from ...tabular.mapping.column_names import ABSENT
 from ...text.errors import ControlError
 
 if TYPE_CHECKING:
-    from ...consent.short_forms import ShortForm
     from ...web.routes.datasets import ColumnMapping
 
 
-ABSENT: Final = "NA"
-"""The mapping of a column that this device does not have."""
-
-
-def label_columns(names: Sequence[str], mapping: Mapping[str, str]) -> list[str]:
-    """Label each of a card's columns with the local column that is read for it, as in "Alter (as
-    age)". Absent columns are left out.
+def list_named_columns(typed: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the columns that the owner has mapped with --map, which shares them even if they are
+    withheld. An answer to a prompt about a guessed name does not.
     """
-    labels = []
-    for name in names:
-        local_name = mapping.get(name) or name
-        if local_name == name:
-            labels.append(name)
-        elif local_name != ABSENT:
-            labels.append(f"{local_name} (as {name})")
-    return labels
-
-
-def name_own_columns(form: ShortForm, mapping: Mapping[str, str]) -> ShortForm:
-    """Return a copy of a request's short form that names the local columns."""
-    fields = unwrap_response(form)
-    fields["columns"] = label_columns(form.columns, mapping)
-    fields["targets"] = label_columns(form.targets, mapping)
-    renamed: ShortForm = view_response(fields)
-    return renamed
+    return tuple(name for name, local in typed.items() if local not in ("", ABSENT))
 
 
 def fetch_task_plan(
-    control: Control, task_id: str, fields: Mapping[str, Any], given: Mapping[str, str]
+    control: Control,
+    task_id: str,
+    fields: Mapping[str, Any],
+    given: Mapping[str, str],
+    share: Sequence[str] = (),
 ) -> ColumnMapping:
     """Return the file and the column mapping with which a task would be accepted, and notes on what
-    is carried over. `fields` and the entries `given` belong to the request.
+    is carried over. `fields`, the entries `given` and `share` belong to the request.
     """
-    body = {"source": fields.get("source"), "map": dict(given)}
+    body = {"source": fields.get("source"), "map": dict(given), "share": share}
     return routes.TASK_MAPPING.call(control, task_id, body=body, timeout_s=READ_TIMEOUT_S)
 
 

@@ -32,13 +32,13 @@ class HoursOption(click.ParamType):  # type: ignore[type-arg]  # generic only in
 class TermOptions:
     """The terms that the owner typed. `every` is in seconds."""
 
-    only: tuple[str, ...]
-    hours: list[str] | None
-    every: int | None
-    until: datetime | None
-    not_on_battery: bool
-    not_metered: bool
-    no_terms: bool
+    only: tuple[str, ...] = ()
+    hours: list[str] | None = None
+    every: int | None = None
+    until: datetime | None = None
+    not_on_battery: bool = False
+    not_metered: bool = False
+    no_terms: bool = False
 
     def to_body(self) -> dict[str, Any]:
         """Return the fields of a request that these options name. `no_terms` names them all."""

@@ -16,14 +16,12 @@ from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import resolve_source
 from ...client.task_lookup import find_task, load_saved_task, match_entries
-from ...core.tasks.activity_kinds import decode_task
 from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control, check_task_supported
 from ...tabular.mapping.column_names import ABSENCE_COST, ABSENT, KIND_KEY_SUFFIX
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list, plural
-from ..activity_handlers import create_handler
 from ..consent.repeated_options import repeat_typed_options
 from ..consent.term_options import TermOptions, add_term_options
 from ..models.daemon_forecast import fetch_summary, print_first_answer
@@ -45,6 +43,7 @@ from .options import (
 )
 from .profile_cache import load_profile
 from .registry import add, list_datasets, refresh, remove
+from .withheld import withhold
 
 if TYPE_CHECKING:
     from ...schemas.responses import Task
@@ -75,6 +74,7 @@ data.add_command(add)
 data.add_command(list_datasets)
 data.add_command(refresh)
 data.add_command(remove)
+data.add_command(withhold)
 data.add_command(offer)
 
 
@@ -173,8 +173,9 @@ def map_columns(
     """
     from ...client.proposals import ProposalQuery, find_proposal, select_proposed
     from ..consent.grants import print_terms
-    from ..consent.own_columns import fetch_task_plan
+    from ..consent.own_columns import fetch_task_plan, list_named_columns
     from ..tasks.accept import format_proposal
+    from ..tasks.display import format_consent_request
 
     if not texts and not units and not readings:
         raise click.UsageError("Specify a column mapping (THEIRS=OURS), --unit or --readings.")
@@ -208,22 +209,24 @@ def map_columns(
         _check_series(control, task_info, readings)
     fields = build_dataset_fields(source, test, holdout)
     fields |= {} if cluster is None else {"cluster": cluster}
-    plan = fetch_task_plan(control, task_info.id, fields, updates)
+    share = list_named_columns(updates)
+    plan = fetch_task_plan(control, task_info.id, fields, updates, share)
     mapping = dict(plan.map)
     proposed = None
     if task_info.decision != OwnerDecision.ACCEPTED:
-        query = ProposalQuery(fields.get("source"), updates, False if no_propose else None)
+        query = ProposalQuery(
+            fields.get("source"), updates, False if no_propose else None, share=share
+        )
         proposal = find_proposal(control, task_info, query)
-        handler = create_handler(out, control, decode_task(unwrap_response(task_info)))
         lines = [*format_proposal(task_info, proposal), *plan.notes]
-        out.print_info(*handler.format_card(), "", *lines)
+        out.print_info(*lines, *format_consent_request(out, task_info, plan.source, mapping), "")
         require_consent(out, is_sure, "Take part in this task with these columns?")
         proposed = select_proposed(proposal)
     else:
         _confirm_absent_columns(out, updates, is_sure=is_sure)
     with repeat_typed_options([f"{key}={value}" for key, value in updates.items()]):
         answer = accept_task(
-            out, control, task_info.id, task_info.name, fields, updates, terms, proposed
+            out, control, task_info.id, task_info.name, fields, updates, terms, proposed, share
         )
     out.print_result(
         unwrap_response(answer) | {"map": mapping},
@@ -430,20 +433,21 @@ def _save_mapping(
     """
     import msgspec
 
-    from ...home.config import Home, TaskTable, load_config, save_config
-    from ...home.datasets import DatasetRegistry, find_by_source
-    from ...home.withheld_columns import list_unread, withhold
+    from ...home.config import Home, TaskTable, load_config
+    from ...home.config_changes import save_changes
+    from ...home.datasets import DatasetRegistry
+    from ...home.withheld_columns import list_withheld_by
 
     folder = Home(home)
     config = load_config(folder)
     table = config.tasks.get(task, TaskTable())
     mapping = _merge_mappings(dict(table.map), updates)
     table = msgspec.structs.replace(table, map=mapping, **fields)
-    save_config(folder, msgspec.structs.replace(config, tasks={**config.tasks, task: table}))
-    with DatasetRegistry(home).edit() as datasets:
-        dataset = find_by_source(datasets, table.source or config.rows.source or "")
-        if dataset is not None:
-            withhold(dataset, list_unread(updates, updates, dataset))
+    changed = msgspec.structs.replace(config, tasks={**config.tasks, task: table})
+    save_changes(folder, config, changed)
+    registry = DatasetRegistry(home)
+    dataset = registry.find(table.source or config.rows.source or "")
+    registry.change_withheld(added=list_withheld_by(updates, updates, dataset))
     return mapping
 
 

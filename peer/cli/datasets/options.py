@@ -5,7 +5,7 @@ with that dataset.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import wraps
 from pathlib import Path
@@ -212,18 +212,23 @@ def accept_task(
     entries: dict[str, str],
     terms: TermOptions | None = None,
     proposed: dict[str, Any] | None = None,
+    share: Sequence[str] = (),
 ) -> Accepted:
     """Ask the daemon to load the local dataset and join a task, and return its response.
 
-    `entries` changes the column mapping, and `proposed` is added to the task's card. Raise
-    ControlError, with a suggested fix, if the data is incompatible with the task.
+    `entries` changes the column mapping, and `proposed` is added to the task's card. The columns in
+    `share` are read even if they are withheld. Raise ControlError, with a suggested fix, if the
+    data is incompatible with the task.
     """
     from ...home.dataset_mappings import describe_saved_mapping
     from .doubts import send_with_answers
+    from .withheld import warn_of_readers
 
     source = fields.get("source") or out.load_config().rows.source
     before = load_mapping(out.home, task_id, name)
     body = dict(fields)
+    if share:
+        body["share"] = share
     if proposed is not None:
         body["proposal"] = proposed
     if terms is not None and terms.to_body():
@@ -245,6 +250,7 @@ def accept_task(
     out.print_info(
         *describe_saved_mapping(load_mapping(out.home, answer.id, name), {**before, **entries})
     )
+    warn_of_readers(out, entries)
     return answer
 
 

@@ -24,6 +24,7 @@ from ..root_command import EXISTING_FILE, Command, yes_option
 from ..unencrypted_option import unencrypted_option
 from .media_options import describe_unread_media
 from .options import select_sheet, sheet_option
+from .withheld import warn_of_readers
 
 if TYPE_CHECKING:
     from ...feeds.storage import Feed
@@ -97,7 +98,7 @@ def add(
 
     A dataset keeps its privacy budget, its mapping and its split when its file changes. Give a
     dataset's name as FILE to rename it or to edit its mapping. --map THEIRS= with an empty right
-    side deletes an entry. --map COLUMN=NA withholds a column from every later task and study.
+    side deletes an entry. --map COLUMN=NA withholds a column, as `chinwag data withhold` does.
 
     FILE may also be the address of a database or an MQTT broker. The daemon then keeps a local
     table up to date from it:
@@ -139,21 +140,10 @@ def add(
     summary = f"The dataset {out.strong(dataset.name)} reads {dataset.source}: {plural(result.rows, 'row')}."
     out.print_result(unwrap_response(result), summary, *_format_mapping(dataset), *result.notes)
     out.print_info(*describe_unread_media(source))
-    _warn_of_running_work(out, dataset, [name for name in mapping if name in dataset.withheld])
+    warn_of_readers(out, mapping)
     if replace:
         _print_replacement_notes(out, dataset.used_by)
     out.next(shlex.join(["chinwag", "data", "check", dataset.name]), "to see how it is read")
-
-
-def _warn_of_running_work(out: CommandOutput, dataset: DatasetSummary, columns: list[str]) -> None:
-    """Name the accepted work that may still read newly withheld columns, and how to end that."""
-    for use in dataset.used_by:
-        entries = [f"{name}=NA" for name in columns if use.map.get(name) != "NA"]
-        if entries:
-            command = shlex.join(["chinwag", "data", "map", use.name, *entries])
-            out.note(
-                f"warning: {use.name} keeps the columns that it reads, until you run: {command}"
-            )
 
 
 def _print_replacement_notes(out: CommandOutput, uses: list[DatasetReader]) -> None:
@@ -248,8 +238,8 @@ def remove(name: str, is_sure: bool) -> None:
     """Remove the dataset NAME, which no task or study may still use, and forget its mapping.
 
     Your own file stays where it is. A copy that was uploaded in the web page or stored by an
-    estimator is deleted, and so are a feed's table and password. The dataset's withheld columns and
-    spent privacy budget still count if the file is added again.
+    estimator is deleted, and so are a feed's table and password. The dataset's spent privacy budget
+    still counts if the file is added again.
     """
     from ..tasks.display import require_consent
 

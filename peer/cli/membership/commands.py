@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 import click
@@ -41,21 +42,31 @@ at_option = click.option(
 
 
 @click.command(cls=Command)
-@click.argument("link", nargs=-1, required=True)
+@click.argument("link", nargs=-1)
 @at_option
 @click.option("--name", help="Name shown to other devices (default: the host name).")
 @click.option("--leave-network", is_flag=True, help="Leave the current network.")
+@click.option("--cancel", is_flag=True, help="Withdraw a request that waits for its confirmation.")
 @unneeded_yes_option
-def join(link: tuple[str, ...], at: tuple[str, ...], name: str | None, leave_network: bool) -> None:
+def join(
+    link: tuple[str, ...], at: tuple[str, ...], name: str | None, leave_network: bool, cancel: bool
+) -> None:
     """Join a network using an invite link.
 
     The inviter is sought at the link's addresses, on the local network and at any broker. Joining
     does not accept any task. It works with or without a running daemon, and does not require
-    `init`.
+    `init`. If the inviter must confirm three words, the daemon completes the join after that.
     """
+    from ...home.pending_join import save_pending_join
     from ...links.join_client import parse_inviter_addresses, parse_link
 
     out = get_output()
+    if cancel == bool(link):
+        raise click.UsageError("Give either LINK or --cancel.")
+    if cancel:
+        save_pending_join(out.home, None)
+        out.print_result({"is_waiting": False}, "This device waits to join no network.")
+        return
     text = "".join(link)  # A terminal or mail client may have wrapped the link.
     addresses = parse_inviter_addresses(at, parse_link(text, "join"))
     control = Control.find(out.home)
@@ -67,6 +78,10 @@ def join(link: tuple[str, ...], at: tuple[str, ...], name: str | None, leave_net
             request["at"] = list(at)
         with out.busy("joining …"):
             answer = routes.JOIN.call(control, body=request)
+        if answer.is_waiting:
+            out.print_result(unwrap_response(answer), format_wait(answer.words))
+            out.next("chinwag status", "once the inviter's owner has run: chinwag admit")
+            return
         tasks = routes.TASKS.call(control).tasks
         out.print_result(
             unwrap_response(answer) | {"tasks": [unwrap_response(task) for task in tasks]},
@@ -88,6 +103,12 @@ def join(link: tuple[str, ...], at: tuple[str, ...], name: str | None, leave_net
             out.next("chinwag task list")
         return
     answer = _join_without_daemon(out, text, addresses, name, leave_network)
+    if answer.is_waiting:
+        out.print_result(unwrap_response(answer), format_wait(answer.words))
+        out.next(
+            "chinwag start", "so that it joins once the inviter's owner has run: chinwag admit"
+        )
+        return
     out.print_result(
         unwrap_response(answer),
         format_membership(answer.peer),
@@ -108,15 +129,14 @@ def _join_without_daemon(
     from protocol.membership.joining import read_link
     from protocol.membership.peer_records import format_address
 
+    from ...daemon.join_requests import prepare_request, request_membership
     from ...discovery.inviter_locator import InviterLocator
     from ...home.config import Home, NoPeerHere, load_identity, save_identity
-    from ...home.mqtt_settings import load_brokers
+    from ...home.pending_join import PendingJoin, save_pending_join
     from ...home.static_addresses import save_static_addresses
     from ...home.store import Store, read_saved
-    from ...links import join_client
     from ...links.verification_words import derive_verification_words
-    from ...relay.inviter_connection import connect_to_inviter
-    from .init import update_config
+    from .init import ensure_peer, update_config
 
     home = Home(out.home)
     try:
@@ -132,34 +152,39 @@ def _join_without_daemon(
             )
     config = update_config(home, None, None, name)
     locator = InviterLocator(config.peer.interfaces, "mdns" in config.peer.discovery, at)
+    invite = read_link(link)
+    addresses = list(map(format_address, at))
+    request = prepare_request(home.path, link, addresses, leave_network=leave_network)
     # The store's lock ensures that no daemon is using the identity that is about to be replaced.
-    store = Store(home.path)
-    try:
-        with out.busy("joining …"):
-            identity = asyncio.run(
-                join_client.join(
-                    link,
-                    config.peer.name,
-                    load_brokers(home.path),
-                    connect_relay=connect_to_inviter,
-                    locator=locator,
-                )
-            )
-            invite = read_link(link)
-            if invite.broker is not None:
-                from ...relay.broker_probe import save_inviter_broker
+    with closing(Store(home.path)), out.busy("joining …"):
+        identity = asyncio.run(request_membership(home.path, request, config.peer.name, locator))
+        if invite.broker is not None:
+            from ...relay.broker_probe import save_inviter_broker
 
-                asyncio.run(save_inviter_broker(home.path, invite))
-    finally:
-        store.close()
+            asyncio.run(save_inviter_broker(home.path, invite))
+    if isinstance(identity, PendingJoin):
+        ensure_peer(home)  # The daemon needs an identity with which to wait.
+        save_pending_join(home.path, identity)
+        save_static_addresses(home, invite.addresses)
+        wait = {"network": None, "peer": identity.peer, "words": identity.words, "is_waiting": True}
+        waiting: Joined = view_response(wait)
+        return waiting
     save_identity(home, identity)
-    save_static_addresses(home, [*map(format_address, at), *invite.addresses])
+    save_pending_join(home.path, None)
+    save_static_addresses(home, [*addresses, *invite.addresses])
     words = derive_verification_words(
         identity.network, identity.certificate.invited_by, identity.peer
     )
     fields = {"network": identity.network.hex(), "peer": identity.peer.hex(), "words": words}
     answer: Joined = view_response(fields)
     return answer
+
+
+def format_wait(words: Sequence[str]) -> str:
+    """Say that this device is no member yet, and show the words that make it one."""
+    return (
+        f"This device joins once the inviter's owner has confirmed these words:  {'  '.join(words)}"
+    )
 
 
 def format_membership(peer: str) -> str:
@@ -194,9 +219,8 @@ def format_verification_words(words: Sequence[str] | None) -> list[str]:
 def admit(device: str | None, is_same: bool | None, is_sure: bool) -> None:
     """Confirm a new device's verification words.
 
-    A device invited with `--confirm` receives nothing derived from this device's rows until you
-    confirm that both show the same words. If the words differ, its membership is permanently
-    revoked. DEVICE is optional if only one device is waiting.
+    A device invited with `--confirm` is no member until you confirm, within a day, that both show
+    the same words. DEVICE is optional if only one device is waiting.
     """
     if is_sure and is_same is None:
         raise click.UsageError("--yes cannot compare the words for you. Add --same or --other.")
@@ -238,7 +262,7 @@ def admit(device: str | None, is_same: bool | None, is_sure: bool) -> None:
     if is_same:
         message = f"{member.name} was admitted."
     else:
-        message = f"{member.name} is no longer a member. Send the next invite another way."
+        message = f"{member.name} was turned away. Send the next invite another way."
     out.print_result(unwrap_response(answer) | {"is_same": is_same}, message)
 
 

@@ -114,7 +114,8 @@ def initialize(
     """
     from protocol.membership.identity import format_short_id
 
-    from ...home.config import Home, save_config
+    from ...home.config import Home
+    from ...home.config_changes import save_changes
     from ...home.default_updates import with_default_updates
 
     home = Home(out.home)
@@ -131,7 +132,7 @@ def initialize(
     identity, is_new = _ensure_identity(home, force)
     config, task_messages, remedy = _update_task_sources(home, before, config)
     if config != before:
-        save_config(home, config)
+        save_changes(home, before, config)
     notes = []
     if profile is not None:
         assert config.rows.source is not None
@@ -281,11 +282,11 @@ def update_config(home: Home, source: str | None, target: str | None, name: str 
     """Save the default data file, target column and device name to config.toml, skipping any that
     is None. Return the configuration.
     """
-    from ...home.config import save_config
+    from ...home.config_changes import save_changes
 
     before, config = prepare_config(home, source, target, name)
     if config != before:
-        save_config(home, config)
+        save_changes(home, before, config)
     return config
 
 

@@ -45,7 +45,7 @@ CREATION_OPTIONS = ("ttl", "devices", "may_invite", "confirm", "has_code")
 @click.option(
     "--confirm",
     is_flag=True,
-    help="Share nothing with the new device until you have compared three verification words.",
+    help="Admit the new device only once you have compared three verification words.",
 )
 @click.option(
     "--qr/--no-qr", "has_code", default=None, help="Draw the QR code (default: on a terminal)."
@@ -119,7 +119,7 @@ def invite(
     out.print_result(unwrap_response(response) | {"command": command}, *lines, *code)
     out.print_info(*describe_invite(response, devices))
     if confirm:
-        out.next("chinwag admit", "once it has joined, to compare the words on both screens")
+        out.next("chinwag admit", "once it has used the link, to compare the words on both screens")
 
 
 def describe_invite(response: Invited, devices: int) -> list[str]:

@@ -65,6 +65,12 @@ def find_membership_problems(status: Status, now: float) -> list[MembershipProbl
             "It is renewed on the next connection to a device that can issue invites. If all of those are lost, run: chinwag recover"
         )
         problems.append(MembershipProblem(message, DOCTOR_COMMAND, "compares the clock"))
+    if status.joining:
+        words = "  ".join(status.joining.words)
+        waiting = f"This device joins once the inviter's owner has confirmed these words:  {words}"
+        message = status.joining.refusal or waiting
+        hint = "dismisses this" if status.joining.refusal else "withdraws the request"
+        problems.append(MembershipProblem(message, "chinwag join --cancel", hint, "joining"))
     warnings = status.membership.warnings if status.membership else None
     for warning in warnings or ():
         problems.append(

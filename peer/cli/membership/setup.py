@@ -23,7 +23,7 @@ from ..duration_option import DurationOption
 from ..root_command import Command, yes_option
 from ..system.service import install_service, starts_at_boot
 from ..system.start import ensure_daemon
-from .commands import at_option, format_membership, format_verification_words
+from .commands import at_option, format_membership, format_verification_words, format_wait
 from .departures import warn_of_departures
 from .init import (
     ask_for_update_policy,
@@ -396,6 +396,18 @@ def _join_patiently(control: Control, request: dict[str, Any]) -> Joined:
         time.sleep(1.0)
 
 
+def _await_confirmation(out: CommandOutput, control: Control) -> str:
+    """Wait until the daemon has joined, and return the network's id. Raises ControlError."""
+    with out.busy("waiting for the inviter's owner to run: chinwag admit"):
+        while True:
+            status = routes.STATUS.call(control)
+            if not status.joining:
+                return status.network
+            if status.joining.refusal:
+                raise ControlError(status.joining.refusal, "ask for a new invite", Exit.REFUSED)
+            time.sleep(0.5)
+
+
 def _join_once(
     out: CommandOutput, control: Control, link: str, invite: Invite, at: tuple[str, ...]
 ) -> dict[str, Any]:
@@ -421,8 +433,12 @@ def _join_once(
     request = {"link": link, "at": at} if at else {"link": link}
     with out.busy("joining …"):
         answer = _join_patiently(control, request)
+    result = unwrap_response(answer)
+    if answer.is_waiting:
+        out.note(format_wait(answer.words))
+        result |= {"network": _await_confirmation(out, control), "words": [], "is_waiting": False}
     save_static_addresses(home, invite.addresses)
-    return unwrap_response(answer) | {
+    return result | {
         "has_joined": True,
         "short": format_short_id(bytes.fromhex(answer.peer)),
     }

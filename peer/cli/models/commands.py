@@ -116,7 +116,7 @@ def use_model(task: str, version: int | None, latest: bool, **choices: Any) -> N
             card, ServingChoice(**choices).apply(before, description), use
         )
         if table != before:
-            sources.save_table(task_id, card.name, table, is_name_taken=False)
+            sources.save_table(task_id, card.name, before, table, is_name_taken=False)
         print_forecast_method(out, card, table)
         return
     table = ServingChoice(**choices).apply(before, description)
@@ -146,7 +146,7 @@ def use_model(task: str, version: int | None, latest: bool, **choices: Any) -> N
             sources.save_positive(task_id, card.name, positive)
         table = msgspec.structs.replace(table, positive=positive or table.positive)
     if table != before:
-        sources.save_table(task_id, card.name, table, is_name_taken=False)
+        sources.save_table(task_id, card.name, before, table, is_name_taken=False)
         if has_model:
             store_chosen_model(out.home, task)
     result = {

@@ -24,7 +24,6 @@ from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ..root_command import Command
-from ..tasks.tree_options import recommend_trees
 
 NO_MODEL: Final = (
     "There is no predictive model to compare among the accepted tasks. For a task that was left or "
@@ -54,7 +53,6 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
     sent, and the daemon need not run.
     """
     from ...learning.errors import DataError
-    from ...learning.trees.privacy_limits import find_tree_alternative
     from ...tabular.train_test_split_keys import format_split_advice
 
     out, reports, skipped = get_output(), [], {}
@@ -85,12 +83,6 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
         "To test every class on another file, run: chinwag evaluate FILE"
         for report in reports
         if (untested := describe_untested_classes(report))
-    ]
-    used = {report["model"] for report in reports}
-    advice += [
-        report["tree_advice"]
-        for report in reports
-        if report["tree_advice"] and find_tree_alternative(report["model"]) not in used
     ]
     advice += [
         line
@@ -192,7 +184,6 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
         count = plural(report["test_rows"], "test row") + (
             f" labelled for {target}" if task.extra_targets else ""
         )
-        has_tree_advice = round(model.about.get("peers") or 0) >= 3 and target == task.target.name
         about = {
             "id": stored.task_id.hex(),
             "name": task.name,
@@ -200,7 +191,6 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
             "target": target,
             "source": table.source,
             "is_training": status is not None and is_training(status),
-            "tree_advice": recommend_trees(task, table) if has_tree_advice else None,
         }
         split = ", ".join([f"{table.source}: {count}", *rules])
         reports.append(

@@ -12,14 +12,16 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ...client import routes
+from ...client.own_columns import name_own_columns
 from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control
+from ...tabular.mapping.column_names import ABSENT
 from ...terminal.output import CommandOutput, align_columns, format_time, get_output
 from ...terminal.short_form import format_request
 from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ...text.unmatched_labels import format_unmatched
-from ..consent.own_columns import name_own_columns
+from ..consent.own_columns import list_named_columns
 from ..consent.repeated_options import repeat_typed_options
 from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
 from ..datasets.doubts import ask_about_doubts, send_with_answers
@@ -29,6 +31,7 @@ from ..datasets.options import (
     resolve_table,
     sheet_option,
 )
+from ..datasets.withheld import warn_of_readers
 from ..repeated_creation import record_creation, report_repetition
 from ..root_command import Group, yes_option
 from ..tasks.display import confirm_withdrawal, require_consent
@@ -189,6 +192,7 @@ def new(
     While the study is open, repeating the command with the same options changes nothing.
     """
     from ...home.config import Home
+    from ...home.datasets import DatasetRegistry
     from ...home.default_updates import ENVIRONMENT_VARIABLE, load_default_updates
 
     out = get_output()
@@ -225,7 +229,10 @@ def new(
     out.print_info(*format_columns(proposal))
     for note in proposal.notes or ():
         out.note(note)
-    out.print_info("", *_format_request(out, proposal, body["source"], {}, is_own=True))
+    share = list_named_columns(mapping)
+    withheld = DatasetRegistry(out.home).load_withheld().select(proposal.form.columns)
+    unread = {name: ABSENT for name in withheld if name not in share}
+    out.print_info("", *_format_request(out, proposal, body["source"], unread, is_own=True))
     require_consent(
         out,
         is_sure,
@@ -238,7 +245,7 @@ def new(
         if no_contribute:
             result = routes.STUDY.call(control, study_id)
         else:
-            file = {"source": body["source"], "map": mapping}
+            file = {"source": body["source"], "map": mapping, "share": share}
             result = routes.ACCEPT_STUDY.call(control, study_id, body=file)
             n_rows = result.rows
     except ControlError as error:
@@ -305,15 +312,16 @@ def accept(
     offer = fetch_study(out, name)
     control = Control.of(out.home)
     entries = dict(text.rsplit("=", 1) for text in mapping)
-    entries |= {column + UNIT_KEY_SUFFIX: unit for column, unit in units}
     source = resolve_table(out, source, sheet) or offer.source
-    check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
+    request = {"source": source, "share": list_named_columns(entries)}
+    entries |= {column + UNIT_KEY_SUFFIX: unit for column, unit in units}
+    check = routes.CHECK_STUDY.call(control, offer.id, body=request | {"map": entries})
     if check.unconfirmed_units and out.is_terminal and not is_sure:
         entries |= ask_for_units(out, check.unconfirmed_units, offer.analyst)
-        check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
+        check = routes.CHECK_STUDY.call(control, offer.id, body=request | {"map": entries})
     if check.doubts and out.is_terminal and not is_sure:
         entries |= ask_about_doubts(out, check.doubts)
-        check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
+        check = routes.CHECK_STUDY.call(control, offer.id, body=request | {"map": entries})
     if check.error:
         raise ControlError(check.error, check.next or None, Exit.SCHEMA)
     out.print_info(*check.notes)
@@ -342,7 +350,7 @@ def accept(
             f"To read the analyst's plan first: {shlex.join(['chinwag', 'study', 'plan', offer.name])}",
             "",
         )
-    own_mapping = (check.map or {}) | entries
+    own_mapping = check.map or {}
     out.print_info(*_format_request(out, offer, check.source, own_mapping))
     is_reviewed = offer.is_reviewed if review is None else review
     answering = "Each question waits." if is_reviewed else "No question waits."
@@ -350,11 +358,12 @@ def accept(
     if (optional or offer.decision == "optional") and offer.optional_warning:
         out.print_info(out.strong(offer.optional_warning))
     require_consent(out, is_sure, "Contribute your rows to this study?")
-    body = {"source": source, "map": entries, "optional": optional}
+    body: dict[str, Any] = {**request, "map": entries, "optional": optional}
     if review is not None:
         body["review"] = review
     result = routes.ACCEPT_STUDY.call(control, offer.id, body=body)
     _print_acceptance(out, result, "Accepted", result.rows, shown=check.notes)
+    warn_of_readers(out, entries)
     offer_standing_consent(out, result.id, is_sure=is_sure)
 
 

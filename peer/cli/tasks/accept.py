@@ -4,7 +4,8 @@ categories.
 
 from __future__ import annotations
 
-from contextlib import nullcontext
+from collections.abc import Mapping
+from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -24,7 +25,7 @@ from ...terminal.output import CommandOutput
 from ...text.errors import ControlError, Exit
 from ...text.formatting import escape_unprintable
 from ..consent.approve import offer_approval
-from ..consent.own_columns import fetch_task_plan
+from ..consent.own_columns import fetch_task_plan, list_named_columns
 from ..consent.standing_consent import offer_standing_consent
 from ..datasets.options import (
     accept_task,
@@ -34,11 +35,13 @@ from ..datasets.options import (
 )
 from ..datasets.profile_cache import is_large
 from ..models.daemon_forecast import print_first_answer
+from ..root_command import is_given
 from ..studies.spellings import ask_for_meanings
 from .display import describe_at_once, format_acceptance, format_consent_request, require_consent
 from .local_choices import add_local_choices
 
 if TYPE_CHECKING:
+    from ...core.tasks.activity import Activity
     from ...schemas.responses import Task
     from ...schemas.responses.tasks import ProposedValues
     from .option_records import AcceptOptions
@@ -67,7 +70,8 @@ def accept_built_in(
     source = select_sheet(out, chosen.source, chosen.sheet)
     fields = build_dataset_fields(source, chosen.test, chosen.holdout)
     fields |= {"at_once": True} if chosen.at_once else {}
-    plan = fetch_task_plan(control, card.id, fields, entries)
+    share = list_named_columns(entries)
+    plan = fetch_task_plan(control, card.id, fields, entries, share)
     dataset = plan.source
     if dataset is None:
         message = " ".join([*plan.notes, f"This device has no rows for the task {card.name!r}."])
@@ -75,12 +79,14 @@ def accept_built_in(
     is_prompted = out.is_terminal and not chosen.is_sure
     if is_prompted:
         entries |= _ask_for_columns(card, dataset, plan.map)
-    query = ProposalQuery(fields.get("source"), entries, chosen.propose, chosen.classes)
+    query = ProposalQuery(
+        fields.get("source"), entries, chosen.propose, chosen.classes, share=share
+    )
     if is_prompted:
         query = _ask_about_labels(out, control, card, query)
     proposal = find_proposal(control, card, query)
     entries = dict(query.mapping)
-    plan = fetch_task_plan(control, card.id, fields, entries)
+    plan = fetch_task_plan(control, card.id, fields, entries, share)
     if not chosen.is_sure and media is None:
         out.print_info(*_preview_rows(out, card, proposal, dataset, plan.map))
     out.print_info(
@@ -98,7 +104,9 @@ def accept_built_in(
         media.register(out, control)
     may_need_approval = is_prompted and _changes_protected_total(control, card, proposal)
     proposed = select_proposed(proposal)
-    answer = accept_task(out, control, card.id, card.name, fields, entries, chosen.terms, proposed)
+    answer = accept_task(
+        out, control, card.id, card.name, fields, entries, chosen.terms, proposed, share
+    )
     out.print_result(
         unwrap_response(answer) | ({"proposed": proposed} if proposed else {}),
         f"Joined {out.strong(card.name)}.",
@@ -110,6 +118,27 @@ def accept_built_in(
         offer_approval(out, control, answer.id)
     offer_standing_consent(out, answer.id, is_sure=chosen.is_sure)
     out.next("chinwag watch")
+
+
+def consent_without_rows(
+    out: CommandOutput, control: Control, activity: Activity, *, is_sure: bool
+) -> None:
+    """Show the form of a task, and let `chinwag.accept` join it if the owner agrees."""
+    context = click.get_current_context()
+    given = {name for name in context.params if is_given(name)}
+    if given - {"name", "without_rows", "is_sure"} or activity.kind != "task":
+        raise click.UsageError("--without-rows takes a task with a built-in model, and only --yes.")
+    card: Task = view_response(activity.description)
+    mapping: Mapping[str, str] = {}
+    with suppress(ControlError):  # `chinwag.accept` reports a withheld column that is needed.
+        plan = fetch_task_plan(control, card.id, {}, {})
+        out.print_info(*plan.notes)
+        mapping = plan.map
+    out.print_info(*format_consent_request(out, card, None, mapping), "")
+    require_consent(out, is_sure, "Let a script take part in this task?")
+    result = routes.PERMIT_TASK.call(control, card.id)
+    out.print_result(unwrap_response(result), f"{card.name} now waits for its rows.")
+    out.next(f"chinwag.accept({card.name!r}, X, y)", "in Python")
 
 
 def _ask_for_columns(card: Task, source: str, mapping: dict[str, str]) -> dict[str, str]:

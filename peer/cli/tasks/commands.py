@@ -212,12 +212,15 @@ def show(name: str) -> None:
     metavar="NAME",
     help='Train only with the devices that declare the same cluster. "" removes the declaration.',
 )
+@click.option(
+    "--without-rows", is_flag=True, help="Only consent. chinwag.accept in Python gives the rows."
+)
 @share_rare_columns_option
 @add_dataset_options
 @add_section(MEDIA_HEADING, text_option, encoder_option)
 @add_section("Vertical tasks", *VERTICAL_ACCEPT_OPTIONS)
 @add_section("Terms, as in `chinwag grant`", add_term_options)
-def accept(name: str, **values: Any) -> None:
+def accept(name: str, without_rows: bool, **values: Any) -> None:
     """Review TASK and take part in it with local data."""
     from ...learning.embeddings import parse_embedding
     from ..consent.grants import print_terms
@@ -227,6 +230,11 @@ def accept(name: str, **values: Any) -> None:
     chosen = AcceptOptions(**values)
     control = Control.of(out.home)
     activity = resolve_activity(out, control, name)
+    if without_rows:
+        from .accept import consent_without_rows
+
+        consent_without_rows(out, control, activity, is_sure=chosen.is_sure)
+        return
     names = []
     is_restricted = False
     if activity.collection == "tasks":

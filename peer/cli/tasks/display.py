@@ -52,8 +52,8 @@ def format_consent_request(
     """Format the short form on which an owner decides, or the whole definition if the daemon is too
     old to provide that form.
     """
+    from ...client.own_columns import name_own_columns
     from ...terminal.short_form import format_request
-    from ..consent.own_columns import name_own_columns
 
     if not task.form:
         return format_task_card(out, task)

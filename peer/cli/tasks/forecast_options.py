@@ -119,7 +119,7 @@ def infer_forecast_schema(
     from ..datasets.profile_cache import load_profile
     from .schema import TableSchema, leave_out_withheld, separate_withheld
 
-    chosen, shared, withheld = separate_withheld(out, source, chosen)
+    chosen, shared, withheld = separate_withheld(out, chosen)
     assert chosen.forecast is not None
     unit = dict(chosen.units).get(chosen.forecast)
     column = chosen.forecast
@@ -153,7 +153,8 @@ def infer_forecast_schema(
         proposal = build_proposal(profile, choices, meanings)
     fields = proposal.fields
     needed = [chosen.forecast, chosen.by, *(each.origin for each in fields.columns)]
-    leave_out_withheld(out, [name for name in withheld if name in needed], needed)
+    needed += proposal.series
+    leave_out_withheld(out, withheld.select(name for name in names if name in needed), needed)
     if fields.columns[1].name != column:
         meanings[fields.columns[1].name] = column
     if unit is not None and fields.columns[1].unit != unit:

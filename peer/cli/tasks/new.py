@@ -19,7 +19,10 @@ from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_columns, format_request
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list, join_names
+from ..consent.own_columns import list_named_columns
+from ..consent.term_options import TermOptions
 from ..datasets.media_options import MEDIA_HEADING, encoder_option, text_option
 from ..datasets.options import (
     LAYOUT_OPTIONS,
@@ -70,6 +73,11 @@ Models:
                    standard-scaling, min-max-scaling"""
 
 
+no_terms_option = click.option(
+    "--no-terms", is_flag=True, help="Drop the limits that you set for the last task of this name."
+)
+
+
 @click.command(cls=SectionedCommand, epilog=MODEL_GUIDE)
 @click.argument("name")
 @add_section("General", *GENERAL_OPTIONS, moving=["--yes"])
@@ -80,9 +88,9 @@ Models:
 @add_section("Boosted trees", *TREE_OPTIONS)
 @add_section("Privacy", *PRIVACY_OPTIONS)
 @add_section("Sites", *SITE_OPTIONS)
-@add_section("This device", add_dataset_options, *DEVICE_OPTIONS)
+@add_section("This device", add_dataset_options, *DEVICE_OPTIONS, no_terms_option)
 @add_section("Vertical tasks", *VERTICAL_NEW_OPTIONS)
-def new(name: str, **values: Any) -> None:
+def new(name: str, no_terms: bool, **values: Any) -> None:
     """Create a task from the local data file and take part in it.
 
     All members see the task's columns, units, target and classes, but no rows. If the members and
@@ -112,10 +120,10 @@ def new(name: str, **values: Any) -> None:
         create_vertical_task(out, name, chosen)
     else:
         reject_vertical_options()
-        _create_task(out, name, chosen)
+        _create_task(out, name, chosen, keeps_terms=not no_terms)
 
 
-def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
+def _create_task(out: CommandOutput, name: str, chosen: NewOptions, *, keeps_terms: bool) -> None:
     from ...tabular.io.table import read_table
     from ...worker.free_memory import release_free_memory
     from ..repeated_creation import record_creation
@@ -123,6 +131,7 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     from .media import prepare_new_task
 
     control = Control.of(out.home)
+    inherited = _describe_inherited_terms(out, control, name) if keeps_terms else []
     source = require_source(out, select_sheet(out, chosen.source, chosen.sheet))
     media = prepare_new_task(out, source, chosen)
     if media.datasets:
@@ -162,7 +171,7 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
         form = format_request(
             out, summary.form, dataset=dataset, is_own=True, details="add --dry-run"
         )
-    out.print_info("", *form, "")
+    out.print_info("", *form, *inherited, "")
     require_consent(out, chosen.is_sure, "Create this task and take part in it?")
     media.register(out, control)
     # This process waits while the trainer reads the same table.
@@ -170,7 +179,9 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     release_free_memory()
     created = routes.NEW_TASK.call(control, body=draft.request)
     record_creation(out, created.id)
-    answer = accept_task(out, control, created.id, name, fields, draft.mapping)
+    share = list_named_columns(draft.mapping)
+    terms = None if keeps_terms else TermOptions(no_terms=True)
+    answer = accept_task(out, control, created.id, name, fields, draft.mapping, terms, share=share)
     result = unwrap_response(created) | unwrap_response(answer) | {"changed": True}
     result["privacy"] = summary.privacy
     result["min_peers"] = summary.thresholds.min_peers
@@ -191,6 +202,20 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
         out.print_result(result, *lines, *format_acceptance(answer))
         command = shlex.join(["chinwag", "task", "wait", reference])
     out.next(command, _advise_others(out, reference, is_agreed=is_agreed))
+
+
+def _describe_inherited_terms(out: CommandOutput, control: Control, name: str) -> list[str]:
+    """Name the limits that a new task keeps. Raises ControlError if it could never run on them."""
+    inherited = routes.INHERITED_TERMS.call(control, body={"name": name})
+    if not inherited.terms:
+        return []
+    terms = "; ".join(inherited.terms)
+    if inherited.has_expired:
+        sentence = (
+            f"A new {name} would keep the terms of the last one, which have expired: {terms}."
+        )
+        raise ControlError(sentence, out.settings.extend_command("--no-terms"), Exit.REFUSED)
+    return [f"Kept from your last acceptance of {name}: {terms}. To drop that, add --no-terms."]
 
 
 def _advise_others(out: CommandOutput, reference: str, *, is_agreed: bool) -> str:

@@ -17,6 +17,7 @@ from ...drafting.task_request import NewTarget
 from ...expressions.definition_text import format_derived_columns
 from ...expressions.task_definitions import list_leaking_columns
 from ...home.dataset_mappings import describe_saved_mapping, list_recodes
+from ...home.datasets import DatasetRegistry, WithheldColumns
 from ...learning.measurement_units import needs_unit_conversion
 from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
 from ...tabular.profiling.column_inference import infer_definitions
@@ -26,7 +27,7 @@ from ...tabular.profiling.dataset_profile import CardFields, DataReport, derive_
 from ...terminal.output import CommandOutput
 from ...text.cell_text import find_similar_name
 from ...text.errors import ControlError, Exit
-from ...worker.dataset_registration import list_withheld, load_saved_mapping
+from ...worker.dataset_registration import load_saved_mapping
 from ...worker.remembered_headers import restore_header
 from ..datasets.profile_cache import load_profile
 from .evaluation_options import get_evaluation_fields
@@ -72,7 +73,7 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
     """
     target = _choose_target(out, chosen)
     units = dict(chosen.units)
-    chosen, shared, withheld = separate_withheld(out, source, chosen)
+    chosen, shared, device_withheld = separate_withheld(out, chosen)
     source = restore_header(out.home, source)
     definitions = infer_definitions(
         source,
@@ -93,7 +94,7 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
     leaking = _list_leaking_columns(definitions, target, chosen)
     needed = [target, *list_targets(chosen)]
     needed += [column.name for column in definitions.columns] if definitions else []
-    withheld = [column.name for column in profile.columns if column.name in withheld]
+    withheld = device_withheld.select(column.name for column in profile.columns)
     leave_out_withheld(out, withheld, needed)
     chosen = replace(chosen, drop=(*chosen.drop, *leaking, *withheld))
     dropped = _list_dropped_columns(chosen)
@@ -127,15 +128,16 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
 
 
 def separate_withheld(
-    out: CommandOutput, source: str, chosen: NewOptions
-) -> tuple[NewOptions, dict[str, str], list[str]]:
+    out: CommandOutput, chosen: NewOptions
+) -> tuple[NewOptions, dict[str, str], WithheldColumns]:
     """Return the options without the entries of --map that share a withheld column, those entries,
     and the columns that stay withheld.
     """
-    withheld = list_withheld(out.home, source)
-    shared = {name: name for name in withheld if (name, name) in chosen.meanings}
+    withheld = DatasetRegistry(out.home).load_withheld()
+    shared = {name: name for name, local in chosen.meanings if name == local and name in withheld}
     meanings = tuple(entry for entry in chosen.meanings if entry[0] not in shared)
-    remaining = [name for name in withheld if name not in shared]
+    released = WithheldColumns.from_names(shared)
+    remaining = WithheldColumns.from_names(name for name in withheld.names if name not in released)
     return replace(chosen, meanings=meanings), shared, remaining
 
 

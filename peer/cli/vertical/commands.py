@@ -38,8 +38,10 @@ def post_with_answers(path: str, entries: dict[str, str], **body: Any) -> dict[s
     from ..datasets.doubts import send_with_answers
 
     def send(mapping: dict[str, str]) -> dict[str, Any]:
+        share = [key for key, value in mapping.items() if key == value]
+        cells = {key: value for key, value in mapping.items() if key != value}
         with get_output().busy("reading the table"):
-            return post_from_cli(path, map=mapping, **body)
+            return post_from_cli(path, map=cells, share=share, **body)
 
     return send_with_answers(get_output(), send, entries, is_repeatable=True)
 

@@ -18,6 +18,11 @@ invite.
 RECOVERY_PREFIX: Final = b"recovery "
 """Hash prefix for the tokens of recovery links, so that they never admit a new device."""
 
+GUEST_PREFIX: Final = b"guest "
+"""Hash prefix for the personal invite of a device that has presented such a token. Its peer id
+takes the place of the token.
+"""
+
 USES_NAMESPACE: Final = "invite-uses"
 """Stored values that hold the remaining uses of an invite. Without one, an invite admits one
 device, as it does in older versions.

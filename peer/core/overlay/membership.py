@@ -23,7 +23,8 @@ from protocol.membership.identity import (
     renewal_due,
     verify_authority,
 )
-from protocol.membership.joining import JoinRefused, admit
+from protocol.membership.joining import GUEST_WAIT_S, JoinRefused, admit
+from protocol.membership.keys import hash_raw_key
 from protocol.membership.membership_rules import (
     Claim,
     MemberRegister,
@@ -50,6 +51,7 @@ from ..notifications import (
     GuestWelcomed,
     IdentityPromoted,
     IdentityRenewed,
+    IdentityRestored,
     InvitesClosed,
     MemberJoined,
     MemberRecovered,
@@ -71,7 +73,14 @@ from ..persisted_records import (
     StoreValue,
 )
 from .clone_detection import CloneDetector, CloneVerdict
-from .invites import CONFIRMATION_PREFIX, RECOVERY_PREFIX, InviteTable, get_token_prefix, hash_token
+from .invites import (
+    CONFIRMATION_PREFIX,
+    GUEST_PREFIX,
+    RECOVERY_PREFIX,
+    InviteTable,
+    get_token_prefix,
+    hash_token,
+)
 from .member_fields import IdentityFields
 
 RECORD_LIFE_S: Final = 7 * 86_400
@@ -113,6 +122,10 @@ DISMISSALS: Final = "dismissed-revocations"
 SETTLED: Final = "settled-revocations"
 """Namespace of the ids of the former networks' revocations that this device no longer applies."""
 
+RESTORE: Final = "restore"
+RESTORE_KEY: Final = "started"
+"""Namespace and key of `Membership.consent_valid_from`."""
+
 SELF_REVOKED: Final = "this device's membership was revoked"
 
 ISSUER_PRIORITY: Final = 1 / 4
@@ -138,19 +151,24 @@ class Membership:
         self._sequence = saved.sequence
         self.invites = InviteTable(saved)
         self.invites_closed_at: Seconds | None = None
-        self.restored_at: Seconds | None = None
-        """The time at which this process noticed that its home folder came from a backup."""
         """The time at which a detected restore closed invites, unless the owner has opened one
         since.
         """
+        self.restored_at: Seconds | None = None
+        """The time at which this process noticed that its home folder came from a backup."""
+        self.consent_valid_from = float(saved.values.get(RESTORE, {}).get(RESTORE_KEY, 0))
+        """The start of the last process that noticed a restore. The owner may since have withdrawn
+        any earlier consent, so it holds only if this device's later record confirms it.
+        """
+        self._started_at = 0.0
         self.register = _load_register(identity, saved)
         self.certificates = self.register.certificates
         self.revocations = self.register.revocations
         self.changes = 0
         """Counter for cache invalidation, incremented whenever the register changes."""
         self.guests: dict[PeerId, KeepGuest] = dict(saved.guests)
-        """Members admitted by this peer whose verification words the owner has not confirmed. No
-        data is sent to them.
+        """The devices whose verification words the owner has not confirmed. Only those that
+        release 0.16.0 or an earlier one has admitted have a certificate. No data is sent to them.
         """
         self.is_self_revoked = self._check_self_revoked()
         self.clones = CloneDetector(saved.sequence)
@@ -183,6 +201,7 @@ class Membership:
         ):
             return []
         self._refresh_after_s = RECORD_REFRESH_S
+        self._started_at = self._started_at or now
         self._sequence = max(self._sequence + 1, int(now))
         self._signed, self._signed_at = (self.addresses, tasks), now
         record = PeerRecord(
@@ -195,6 +214,19 @@ class Membership:
         self.record = sign_record(record, self.identity.key)
         self.clones.note_signed(record)
         return [Persist((KeepSequence(self._sequence),))]
+
+    def request_record(self) -> None:
+        """Sign a new record at once. A restore is detected by a record that the backup lacks, so
+        the neighbours need one from after each withdrawal.
+        """
+        self._refresh_after_s = 0.0
+
+    def note_restore(self, now: Seconds) -> list[Action]:
+        """Record that the home folder has come from a backup."""
+        self.restored_at = now
+        self.consent_valid_from = self._started_at
+        value = repr(float(self._started_at)).encode()
+        return [Persist((StoreValue(RESTORE, RESTORE_KEY, value),)), IdentityRestored()]
 
     def check_own_record(self, card: bytes, now: Seconds) -> CloneVerdict:
         """Check whether a received peer advertisement signed with this device's key indicates a
@@ -381,7 +413,10 @@ class Membership:
 
     def expire_invites(self, now: Seconds) -> list[Action]:
         records = self.invites.close_expired(now)
-        return [Persist(tuple(records)), self.invites.make_join_window()] if records else []
+        if not records:
+            return []
+        records += self._forget_uninvited_guests(now)
+        return [Persist(tuple(records)), self.invites.make_join_window()]
 
     def withdraw_invites(self, digests: Sequence[bytes], now: Seconds) -> list[Action]:
         """Close invites before they expire. The devices that have joined with them remain
@@ -393,9 +428,8 @@ class Membership:
                 records += self.invites.close(digest)
         if not records:
             return []
-        # A restore is detected by a record that the backup lacks, so the neighbours need one from
-        # after this change.
-        self._refresh_after_s = 0.0
+        self.request_record()
+        records += self._forget_uninvited_guests(now)
         return [Persist(tuple(records)), self.invites.make_join_window()]
 
     def close_restored_invites(self, now: Seconds) -> list[Action]:
@@ -408,16 +442,20 @@ class Membership:
             actions.append(InvitesClosed())
         return actions
 
-    def admit(self, join: Join, now: Seconds) -> tuple[Joined, list[Action]]:
+    def admit(self, join: Join, now: Seconds) -> tuple[Joined | None, list[Action]]:
         """Admit a device with a valid invite token, or raise JoinRefused. The use of the token is
         durable before the reply is sent.
+
+        Every member trusts a certificate, so the reply is None until the owner has confirmed a
+        guest (SPEC 6.3.11).
         """
         if self.is_self_revoked:
             raise JoinRefused(SELF_REVOKED)
         if join.former is not None:
             return self._readmit(join, now)
+        personal = self.invites.find(hash_token(hash_raw_key(join.key), GUEST_PREFIX), now)
         guest_invite = self.invites.find(hash_token(join.token, CONFIRMATION_PREFIX), now)
-        invite = guest_invite or self.invites.find(hash_token(join.token), now)
+        invite = personal or guest_invite or self.invites.find(hash_token(join.token), now)
         if invite is None:
             raise JoinRefused(
                 "this invite is not open: it has been used, has expired or was withdrawn"
@@ -428,22 +466,47 @@ class Membership:
         # revocation.
         if self.is_known_revoked(certificate.peer):
             raise JoinRefused(f"{join.name} was revoked")
+        if invite is personal and certificate.peer in self.guests:
+            return None, []
+        self._refresh_after_s = min(self._refresh_after_s, INVITE_RECORD_GAP_S)
+        if invite is guest_invite:
+            return None, self._add_guest(KeepGuest(certificate.peer, join.name, now), invite)
         self.certificates[certificate.peer] = certificate.der
         self.changes += 1
-        self._refresh_after_s = min(self._refresh_after_s, INVITE_RECORD_GAP_S)
         records = [
             *self.invites.use(invite.digest),
             KeepCertificate(certificate.peer, certificate.der),
         ]
-        if guest_invite is not None:
-            self.guests[certificate.peer] = KeepGuest(certificate.peer, join.name, now)
-            records.append(self.guests[certificate.peer])
-        notice = MemberJoined(certificate.peer.hex(), join.name, is_guest=guest_invite is not None)
+        notice = MemberJoined(certificate.peer.hex(), join.name, is_guest=False)
         return joined, [
             Persist(tuple(records)),
             self.invites.make_join_window(),
             notice,
         ]
+
+    def _add_guest(self, guest: KeepGuest, invite: KeepInvite) -> list[Action]:
+        """Exchange one use of an invite for a personal one, which works after the confirmation."""
+        self.guests[guest.peer] = guest
+        digest = hash_token(guest.peer, GUEST_PREFIX)
+        personal = KeepInvite(digest, Seconds(guest.since + GUEST_WAIT_S), invite.may_invite)
+        records = (*self.invites.use(invite.digest), *self.invites.add(personal, 1), guest)
+        notice = MemberJoined(guest.peer.hex(), guest.name, is_guest=True)
+        return [Persist(records), self.invites.make_join_window(), notice]
+
+    def turn_away(self, peer: PeerId, now: Seconds) -> list[Action]:
+        """Refuse a guest that has no certificate."""
+        return self.withdraw_invites([hash_token(peer, GUEST_PREFIX)], now)
+
+    def _forget_uninvited_guests(self, now: Seconds) -> list[ForgetGuest]:
+        """Forget the guests without a certificate whose personal invite is closed."""
+        gone = [
+            peer
+            for peer in self.guests.keys() - self.certificates.keys()
+            if self.invites.find(hash_token(peer, GUEST_PREFIX), now) is None
+        ]
+        for peer in gone:
+            del self.guests[peer]
+        return [ForgetGuest(peer) for peer in sorted(gone)]
 
     def _readmit(self, join: Join, now: Seconds) -> tuple[Joined, list[Action]]:
         """Admit a member of a former network with the key that it had there, or raise

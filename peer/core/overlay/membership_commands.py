@@ -78,9 +78,12 @@ class MembershipCommands(Extension):
     # Commands
 
     def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
-        """Run a command: `promote`, `renew` or `keep` the member `peer`, or `withdraw` the invites
-        with the given `digests`.
+        """Run a command: `promote`, `renew` or `keep` the member `peer`, `withdraw` the invites
+        with the given `digests`, or `sign-record`.
         """
+        if command.verb == "sign-record":
+            self._membership.request_record()
+            return []
         if command.verb == "withdraw":
             return self._membership.withdraw_invites(command.arguments["digests"], now)
         peer = PeerId(command.arguments["peer"])

@@ -34,7 +34,7 @@ from ...status.waits import Remedy, RemedyKind, Wait
 from ..egress import Consent, build_broadcast_entry
 from ..events import Action, ExtensionCommand, Persist, Seconds, TaskId, Train, Trained
 from ..jobs import JobFailed, LoadRows
-from ..notifications import ApprovalGiven, CommandRejected, IdentityRestored
+from ..notifications import ApprovalGiven, CommandRejected
 from ..overlay.connection_table import Link
 from ..persisted_records import Saved
 from ..protocol_extension import Extension, NodeContext
@@ -405,8 +405,8 @@ class LedgerCoordinator(Extension):
             )
         if not recover_releases(self.state.datasets, statement):
             return []
-        self.context.membership.restored_at = now
-        return [*self._refresh(now), IdentityRestored()]
+        noted = self.context.membership.note_restore(now)
+        return [*self._refresh(now), *noted]
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         if isinstance(result.job, LoadLegacyRows):

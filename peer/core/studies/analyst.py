@@ -39,7 +39,10 @@ count.
 """
 
 FINAL_CAUSES: Final = {
-    "denied": "The owner of {} declined this question.",
+    "denied": (
+        "The owner of {} declined this question. If they have withheld a column or chosen another file, "
+        "chinwag study refresh lets the study go on."
+    ),
     "budget": "The privacy budget on {} does not cover this question. Its owner can raise the cap.",
 }
 

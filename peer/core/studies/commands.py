@@ -6,6 +6,8 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
+import msgspec
+
 from protocol.signed_envelopes import sign_card
 from protocol.studies.messages import MAX_QUEUED
 from protocol.studies.study_definition import MAX_DEVICES, QUESTION, Question
@@ -55,6 +57,8 @@ def accept(
         is_optional and not card.epsilon and not card.is_per_site
     ) or log.record.decision == "optional"
     log.record.decision = "optional" if is_optional else "accepted"
+    member.keep_frozen_enrolment()
+    enrolment = msgspec.structs.replace(enrolment, accepted_at=now)
     actions = [
         _store_enrolment(member, now, enrolment, disclosure),
         *member.reset_dataset(now),
@@ -104,6 +108,7 @@ def keep_binary_columns(member: Member, now: Seconds, names: list[str]) -> list[
 
 
 def leave(member: Member, now: Seconds) -> list[Action]:
+    member.keep_frozen_enrolment()
     member.log.record.decision = "left"
     return member.reset_dataset(now)
 

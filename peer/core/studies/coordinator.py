@@ -85,7 +85,7 @@ class Studies(Extension):
         self._n_revocations = len(context.membership.revocations)
         self._catch_up_at: dict[bytes, float] = {}
         self._due: float | None = None
-        self._paused_since = context.gate.paused_since
+        self._consent_state = self._get_consent_state()
         for log in StudyLog.load_all(saved.values.get(NAMESPACE, {})):
             self._register(log)
 
@@ -258,11 +258,13 @@ class Studies(Extension):
     def advance(self, now: Seconds) -> list[Action]:
         self._maintain_circuits(now)
         actions = [action for runner in self._star_sums.values() for action in runner.tick(now)]
-        if (
-            is_due := (self._due is not None and self._due <= now)
-            or self._paused_since != self.context.gate.paused_since
-        ):
-            self._due, self._paused_since = None, self.context.gate.paused_since
+        consent_state = self._get_consent_state()
+        is_due = consent_state != self._consent_state or (
+            self._due is not None and self._due <= now
+        )
+        if is_due:
+            self._due = None
+            self._consent_state = consent_state
         for study, member in self.members.items():
             # The ledger and the budgets announce no changes, so waiting questions are reconsidered
             # after every event.
@@ -273,6 +275,10 @@ class Studies(Extension):
                     actions += self._report(member, now)
                 member.is_dirty = False
         return actions + self.router.flush(now)
+
+    def _get_consent_state(self) -> tuple[float | None, float]:
+        """Return the facts about the whole device on which the readiness of each study depends."""
+        return self.context.gate.paused_since, self.context.membership.consent_valid_from
 
     def next_deadline(self) -> float | None:
         deadlines = [self._due, self._maintain_at, self.router.next_deadline()]

@@ -121,6 +121,36 @@ class Member:
         """
         return next(filter(self.log.is_discovery, self.state.queue), None)
 
+    @property
+    def is_unconfirmed(self) -> bool:
+        """True if the enrolment comes from a restored backup, and the owner has not repeated it."""
+        enrolment = self.log.record.enrolment
+        valid_from = self.context.membership.consent_valid_from
+        return enrolment is not None and enrolment.accepted_at < valid_from
+
+    def list_withdrawn(self) -> list[str]:
+        """Return the columns of the frozen rows that the owner's present consent would not read.
+
+        They are refused rather than blanked, because two answers would otherwise differ by this
+        site's counts. Noise hides that, so a private study freezes its rows at each acceptance.
+        """
+        enrolment = self.log.record.enrolment
+        if enrolment is None or self.log.card.epsilon:
+            return []
+        names = [column.name for column in self.log.card.columns]
+        withdrawn: set[str] = set()
+        for frozen in self.log.record.frozen_under.values():
+            withdrawn.update(enrolment.list_withdrawn(frozen, names))
+        return [name for name in names if name in withdrawn]
+
+    def keep_frozen_enrolment(self) -> None:
+        """Remember how the frozen rows were read, before the owner changes or ends that."""
+        record = self.log.record
+        if record.enrolment is not None:
+            record.frozen_under = (
+                dict.fromkeys(record.versions, record.enrolment) | record.frozen_under
+            )
+
     def describe_file(self) -> StudyFile | None:
         """Return the file from which the trainer reads this device's rows, if it has enrolled."""
         enrolment = self.log.record.enrolment
@@ -146,6 +176,9 @@ class Member:
             return self.close(now)
         if state.version != record.version:
             record.version = state.version
+            if self.context.me in self.log.cohort:
+                kept = record.frozen_under.keys() & {state.version}
+                record.frozen_under = {key: record.frozen_under[key] for key in kept}
             actions += self.log.persist()
         if self.session is not None and self.session.attempt == attempt:
             return actions
@@ -226,6 +259,9 @@ class Member:
             self._read_for = None
 
         actions: list[Action] = []
+        session = self.session if self.is_running and self.is_unconfirmed else None
+        if session is not None and self.get_readiness(session.attempt.number) == "held":
+            actions += self.interrupt("this device was restored from a backup", now)
         needs_rows = is_forming or readiness == "loading"
         if needs_rows and self._read_for != number:
             self._read_for = number
@@ -320,13 +356,9 @@ class Member:
         as "denied", "paused" or "budget".
         """
         enrolment, is_approved = self.log.record.enrolment, self.log.entries[number].is_approved
-        if enrolment is None or is_approved is False:
+        if enrolment is None or is_approved is False or self._reads_withdrawn(number):
             return "denied"
-        if (
-            enrolment.is_reviewed
-            and is_approved is None
-            and not (number == 1 and self.log.is_discovery(1))
-        ):
+        if (enrolment.is_reviewed or self.is_unconfirmed) and is_approved is None:
             return "held"
         if self.context.gate.paused_since is not None:
             return "paused"
@@ -338,6 +370,18 @@ class Member:
             if self._read_for == number and self.read_error and not self.log.card.epsilon:
                 return "unreadable"
         return "budget" if self.find_budget_problem(self.get_cost(number)) else "ready"
+
+    def _reads_withdrawn(self, number: int) -> bool:
+        """Return True if a question would read frozen values that the owner has withdrawn."""
+        withdrawn = set(self.list_withdrawn())
+        if not withdrawn or self.log.is_discovery(number):
+            return False
+        if len(withdrawn) == len(self.log.card.columns):
+            return True
+        # Its columns include those of the earlier questions with which it is compared.
+        question = self.log.questions[number]
+        names = question.query.column_names.union(column.name for column in question.columns)
+        return not withdrawn.isdisjoint(names)
 
     def get_cost(self, number: int) -> float:
         """Return the differential privacy budget (zCDP rho) that is still needed to finish the
@@ -429,13 +473,15 @@ class Member:
         if scope.choice.view is None:
             return "none"
         if scope.choice.view != scope.view:
-            return "earlier"
+            return "none" if self.list_withdrawn() else "earlier"
         return None
 
     def _suits_policy(self, permit: Permit) -> bool:
         """Return False if a per-site study would take in rows that are still protected, since its
-        answers reveal each site's totals.
+        answers reveal each site's totals, or if earlier rows would bring back withdrawn columns.
         """
+        if permit.view != self.ledger.state.scopes[self.log.id].view and self.list_withdrawn():
+            return False
         return not self.log.card.is_per_site or permit.role == Role.WAIVED
 
     def _may_join(self, attempt: Attempt) -> bool:

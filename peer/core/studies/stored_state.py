@@ -4,7 +4,7 @@ of questions.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -22,6 +22,9 @@ from ..notifications import StudyChanged
 from ..persisted_records import StoreValue
 
 NAMESPACE: Final = "studies"
+
+ABSENT: Final = "NA"
+"""The mapping of a column that is not read."""
 
 TAKING_PART: Final = ("accepted", "optional")
 
@@ -51,6 +54,8 @@ class Enrolment(msgspec.Struct, frozen=True):
     """True if accepting again may complete the mapping with what the file proves. A study that was
     first accepted with release 0.13 or an earlier one keeps its reading instead.
     """
+    accepted_at: float = 0.0
+    """The Unix time of the acceptance, or 0 if release 0.16.0 or an earlier one has stored it."""
 
     @property
     def grant(self) -> Grant:
@@ -75,6 +80,19 @@ class Enrolment(msgspec.Struct, frozen=True):
         their datasets take as their id.
         """
         return self.dataset or self.origin
+
+    def list_withdrawn(self, frozen: Enrolment, names: Iterable[str]) -> list[str]:
+        """Return the columns that rows hold which were `frozen` under an earlier enrolment, but
+        which this one would not read.
+        """
+        if frozen.dataset_id != self.dataset_id and frozen.source != self.source:
+            return list(names)
+        withdrawn = []
+        for name in names:
+            before = frozen.mapping.get(name, name)
+            if before != ABSENT and before.casefold() != self.mapping.get(name, name).casefold():
+                withdrawn.append(name)
+        return withdrawn
 
 
 class StudyRecord(msgspec.Struct):
@@ -104,6 +122,8 @@ class StudyRecord(msgspec.Struct):
     """The enrolment that the owner had left under release 0.15.0. It is only read, for the record
     of the study's name.
     """
+    frozen_under: dict[bytes, Enrolment] = {}
+    """For each version whose enrolment the owner has since changed or left, that enrolment."""
 
 
 class Checkpoint(msgspec.Struct, frozen=True):

@@ -197,6 +197,7 @@ class VerticalCoordinator(Extension):
         retries training that has failed.
         """
         task.decision = "accepted"
+        task.accepted_at = now
         task.terms = terms
         task.renews_scores = True
         task.table = table or task.table
@@ -318,7 +319,7 @@ class VerticalCoordinator(Extension):
     def advance(self, now: Seconds) -> list[Action]:
         if not self.tasks and not self._local_offers:
             return []
-        actions = self._runs.advance(now)
+        actions = self._ask_after_restore() + self._runs.advance(now)
         for link in self.links.values():
             actions += self._announce(link, now)
         for task_id in [each for each in self._failure_pauses_s if not self.tasks[each].error]:
@@ -334,6 +335,16 @@ class VerticalCoordinator(Extension):
             )
             if is_due and set(self._get_states(task).values()) == {"accepted"}:
                 actions += self._runs.start(task, StartTraining(), now)
+        return actions
+
+    def _ask_after_restore(self) -> list[Action]:
+        """Offer a partner's tasks from a restored backup again. Its owner may have left them."""
+        actions: list[Action] = []
+        for task in self.tasks.values():
+            is_restored = task.accepted_at < self.context.membership.consent_valid_from
+            if is_restored and task.decision == OwnerDecision.ACCEPTED and not task.is_lead:
+                task.decision = "offered"
+                actions += self._save(task)
         return actions
 
     def next_deadline(self) -> float | None:

@@ -44,6 +44,11 @@ class TableSettings(Struct, frozen=True):
     map: dict[str, str] = field(default_factory=dict)
     """The owner's readings of cells in numeric columns, such as {"chol:0": "NA"}."""
 
+    @property
+    def read_columns(self) -> list[str]:
+        """The names of all local columns that are read."""
+        return [self.join_on, *self.columns, *filter(None, [self.target])]
+
 
 class LocalOffer(Struct, frozen=True):
     """An encoded message that offers this device's columns for vertical learning, with the settings
@@ -99,6 +104,8 @@ class VerticalTask(Struct, dict=True):
     """True if the owner has accepted that changed rows are scored again. The consent text of
     release 0.8.0 did not say so.
     """
+    accepted_at: float = 0.0
+    """The Unix time of the acceptance, or 0 if release 0.16.0 or an earlier one has stored it."""
 
     @cached_property
     def card(self) -> VerticalCard:

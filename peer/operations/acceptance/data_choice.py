@@ -1,24 +1,30 @@
 """The choice of the file and the column mapping for an acceptance.
 
 It starts from the record of the work's name, adds what the request names, and completes that with
-the dataset's saved mapping. The dataset's withheld columns are applied last, so that no inherited
-or saved entry can read one.
+the dataset's saved mapping. The device's withheld columns are applied last, so that no inherited,
+saved or guessed entry can read one.
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
+from functools import partial
 from typing import TYPE_CHECKING
 
 from protocol.light_dataclasses import dataclass
 
 from ...daemon.work_history import Work
 from ...home.dataset_mappings import complete_mapping
-from ...home.datasets import Dataset, is_frame
-from ...home.withheld_columns import drop_columns, find_withheld, list_local_names, list_unread
+from ...home.datasets import Dataset, WithheldColumns, is_frame
+from ...home.withheld_columns import (
+    drop_columns,
+    find_withheld_reads,
+    list_local_names,
+    list_unread,
+)
 from ...home.work_records import WorkRecord
-from ...tabular.mapping.column_names import ABSENT, KIND_KEY_SUFFIX, split_key
+from ...tabular.mapping.column_names import ABSENT, KIND_KEY_SUFFIX, fold_name, split_key
 from ...text.errors import ControlError, Exit
 
 if TYPE_CHECKING:
@@ -34,14 +40,16 @@ class DataChoice:
     source
         The file, or None if the owner must name one.
     dataset
-        The dataset whose withheld columns and budget apply. For a data frame, it is not the one
-        that `source` belongs to.
+        The dataset whose aliases and budget apply. For a data frame, it is not the one that
+        `source` belongs to.
     is_moved
         True if the name was last accepted with another dataset.
     withheld
         The card's columns that earlier decisions keep from the work.
     shared
-        The dataset's withheld columns that the owner has shared with this work.
+        The withheld columns that the owner has shared with this work.
+    known_withheld
+        The device's withheld columns when the choice was made.
     """
 
     source: str | None
@@ -50,6 +58,7 @@ class DataChoice:
     mapping: dict[str, str]
     withheld: list[str]
     shared: list[str]
+    known_withheld: WithheldColumns = WithheldColumns()
 
 
 async def choose_data(
@@ -58,13 +67,15 @@ async def choose_data(
     earlier: WorkRecord,
     source: str | None,
     given: Mapping[str, str],
+    share: Collection[str],
     *,
     has_frame: bool,
 ) -> DataChoice:
     """Choose the rows for an acceptance that names `source` and the entries `given`.
 
-    An entry with an empty value removes an earlier one. With `has_frame`, `source` holds a data
-    frame from the Python API. Raises ControlError if the work cannot do without a withheld column.
+    An entry with an empty value removes an earlier one. The work's columns in `share` are read
+    even if they are withheld. With `has_frame`, `source` holds a data frame from the Python API.
+    Raises ControlError if the work cannot do without a withheld column.
     """
     registry = daemon.datasets.registry
     default = daemon.sources.load_defaults().source
@@ -79,7 +90,10 @@ async def choose_data(
         return DataChoice(None, None, False, dict(given), [], [])
 
     has_frame = has_frame or is_frame(daemon.home.path, source)
-    dataset = registry.find(source) if has_frame else await daemon.datasets.inspect(source)
+    dataset = registry.find(source)
+    if not has_frame:
+        is_forecast = work.task is not None and work.task.forecast is not None
+        dataset = await daemon.datasets.inspect(source, selects_columns=is_forecast)
     is_same_dataset = dataset is not None and former is not None and dataset.id == former.id
     is_moved = earlier.source not in (None, source) and not is_same_dataset
     inherited = _inherit_mapping(work, earlier, former, dataset, is_moved, keeps_reading=not given)
@@ -95,25 +109,45 @@ async def choose_data(
         answered = [key for key, cell in cells.items() if cell and cell[0] != " " and not is_moved]
         inherited = {key: inherited[key] for key in answered} | dict.fromkeys(carried, ABSENT)
     mapping = {**inherited, **given}
+    for name in set(list_unread(inherited, share, former)) - given.keys():
+        del mapping[name]
     is_continued = earlier.id in work.ids and not is_moved
     is_settled = work.study is None and is_continued and work.decision != "offered"
     if dataset is not None and not has_frame and not is_settled:
         mapping = complete_mapping(dataset.mapping, dataset.columns, work.columns, mapping)
     mapping = {key: value for key, value in mapping.items() if value}
 
-    reads = _find_withheld_reads(work, mapping, dataset, has_frame=has_frame)
-    shared = {local for name, local in reads.items() if name in given}
+    device_withheld = registry.load_withheld()
+    find_reads = partial(
+        find_withheld_reads,
+        names=work.column_names,
+        dataset=dataset,
+        withheld=device_withheld,
+        has_frame=has_frame,
+    )
+    reads = find_reads(mapping)
+    earlier_reads = find_reads(earlier.mapping)
+    shared = {local for name, local in reads.items() if name in share}
     if earlier.id in work.ids and (has_frame or not is_moved):
-        shared.update(earlier.shared)
-    # Running work goes on with the columns that it reads, because a change would be an edit.
+        # A column that the owner has withheld from the work again must be shared again.
+        shared.update(WithheldColumns.from_names(earlier.shared).select(earlier_reads.values()))
+    allowed = set(map(fold_name, shared))
     is_running = work.is_accepted and is_continued
-    kept = [name for name, local in reads.items() if local not in shared and not is_running]
+    if is_running:
+        # Running work goes on with the columns that it reads, because a change would be an edit.
+        allowed.update(map(fold_name, earlier_reads.values()))
+    kept = [name for name, local in reads.items() if fold_name(local) not in allowed]
     mapping = drop_columns(mapping, kept) | dict.fromkeys(kept, ABSENT)
-    if not is_running:
-        _require_readable(work, dataset, kept, shared)
+    _require_readable(work, {name: reads[name] for name in kept})
+    for local in device_withheld.select(list_series(work, dataset, mapping)):
+        if local in share or (is_continued and local in earlier.shared):
+            shared.add(local)
+        elif not is_running:
+            command = shlex.join(["chinwag", "data", "withhold", "--remove", local])
+            raise _refuse_column(work, local, command)
     unread = list_unread(mapping, work.column_names, dataset)
     withheld = [name for name in unread if name in {*carried, *kept}]
-    return DataChoice(source, dataset, is_moved, mapping, withheld, sorted(shared))
+    return DataChoice(source, dataset, is_moved, mapping, withheld, sorted(shared), device_withheld)
 
 
 def _inherit_mapping(
@@ -157,40 +191,32 @@ def _find_parent(daemon: Daemon, former: Dataset | None, default: str | None) ->
     return registry.find(default) if default else None
 
 
-def _find_withheld_reads(
-    work: Work, mapping: Mapping[str, str], dataset: Dataset | None, *, has_frame: bool
-) -> dict[str, str]:
-    """Return {card's column: local column} for each withheld column that a mapping would read."""
-    reads = {}
-    unread = list_unread(mapping, work.column_names, dataset)
-    for name in work.column_names:
-        local_names = [mapping.get(name, name)]
-        if has_frame:
-            local_names += list_local_names(dataset, name)
-        found = [find_withheld(dataset, local) for local in local_names]
-        if name not in unread and any(found):
-            reads[name] = next(local for local in found if local)
-    return reads
+def list_series(work: Work, dataset: Dataset | None, mapping: Mapping[str, str]) -> list[str]:
+    """Return the local columns that a forecast of several series selects by a pattern."""
+    if work.task is None or work.task.forecast is None or dataset is None:
+        return []
+    from ...tabular.series.series_selection import find_selection
+
+    selection = find_selection(work.task, dataset.columns, mapping)
+    return [] if selection is None else list(selection.columns)
 
 
-def _require_readable(
-    work: Work, dataset: Dataset | None, kept: Sequence[str], shared: Collection[str]
-) -> None:
-    """Raise ControlError if a task cannot be joined without one of the withheld columns."""
+def is_indispensable(work: Work, name: str) -> bool:
+    """Return True if a device cannot take part in some work without one of the card's columns."""
     task = work.task
-    if task is None or dataset is None:
-        return
-    needed = [name for name in kept if name == task.target.name and not task.extra_targets]
-    if task.forecast is not None:
-        from ...tabular.series.series_selection import find_selection
+    if task is None:
+        return work.study is not None and name == work.study.card.person
+    return task.forecast is not None or (name == task.target.name and not task.extra_targets)
 
-        selection = find_selection(task, dataset.columns, {})
-        series = set(() if selection is None else selection.columns) - set(shared)
-        needed = [*kept, *(local for local in dataset.withheld if local in series)]
-    if needed:
-        local = (list_local_names(dataset, needed[0]) or needed)[0]
-        command = ["chinwag", "task", "accept", work.name, "--map", f"{needed[0]}={local}"]
-        if needed[0] not in work.column_names:
-            command = ["chinwag", "data", "add", dataset.name, "--map", f"{local}="]
-        sentence = f"{work.name} needs the column {local}, which you withhold from {dataset.name}."
-        raise ControlError(sentence, shlex.join(command), Exit.REFUSED)
+
+def _require_readable(work: Work, kept: Mapping[str, str]) -> None:
+    """Raise ControlError if work needs a withheld column. `kept` is {card's column: local one}."""
+    for name, local in kept.items():
+        if is_indispensable(work, name):
+            command = ["chinwag", work.kind, "accept", work.name, "--map", f"{name}={local}"]
+            raise _refuse_column(work, local, shlex.join(command))
+
+
+def _refuse_column(work: Work, local: str, command: str) -> ControlError:
+    sentence = f"{work.name} needs the column {local}, which you withhold."
+    return ControlError(sentence, command, Exit.REFUSED)

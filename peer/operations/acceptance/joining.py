@@ -18,7 +18,8 @@ from ...core.jobs import RowsOpened
 from ...daemon.data_sources import build_open_settings, has_chosen_split
 from ...daemon.work_history import Work
 from ...home.config import TaskTable
-from ...home.datasets import is_frame
+from ...home.datasets import WithheldColumns, is_frame
+from ...home.withheld_columns import find_withheld_reads
 from ...schemas.grant_schemas import AcceptanceOnTerms
 from ...schemas.requests import Proposal
 from ...text.errors import ControlError, Exit
@@ -32,7 +33,8 @@ from ...worker.requests import (
     ProposeCategories,
     RowsChecked,
 )
-from ..commands import find_summary, send_notice, submit_command
+from ..commands import find_summary, note_restriction, send_notice, submit_command
+from .data_choice import list_series
 from .doubts import require_settled, select_open_doubts
 from .planning import AcceptancePlan, plan_consent, refuse
 
@@ -60,6 +62,7 @@ async def apply_acceptance(
         If the rows do not fit the work.
     """
     report: RowsOpened | StudyJoined | None = None
+    confirm = partial(_confirm_columns, daemon, plan, confirm)
     if not isinstance(plan.request, AcceptanceOnTerms):
         from .study_joining import join_study
 
@@ -69,7 +72,25 @@ async def apply_acceptance(
     else:
         report = await _join_built_in_task(daemon, plan, plan.request, confirm)
     daemon.history.note_acceptance(plan.work.id, plan.data.withheld, plan.data.shared)
+    if plan.standing is None:
+        await note_restriction(daemon)
     return report
+
+
+def _confirm_columns(daemon: Daemon, plan: AcceptancePlan, confirm: Callable[[], None]) -> None:
+    """Call `confirm`, and raise ControlError if a planned column has been withheld meanwhile."""
+    confirm()
+    data = plan.data
+    names = daemon.datasets.registry.load_withheld().names
+    added = WithheldColumns.from_names(name for name in names if name not in data.known_withheld)
+    has_frame = is_frame(daemon.home.path, plan.require_source())
+    reads = find_withheld_reads(
+        data.mapping, plan.work.column_names, data.dataset, added, has_frame=has_frame
+    )
+    columns = [*reads.values(), *added.select(list_series(plan.work, data.dataset, data.mapping))]
+    if columns:
+        sentence = f"You have withheld {', '.join(columns)} meanwhile, so nothing was changed."
+        raise ControlError(sentence, f"accept {plan.work.name} again", Exit.REFUSED)
 
 
 async def find_proposal(
@@ -138,6 +159,7 @@ async def _join_built_in_task(
 ) -> RowsOpened:
     work = plan.work
     _check_split(plan, request)
+    before = daemon.sources.find_table(work.id, work.name) or TaskTable()
     planned = plan_table(daemon, plan, request)
     if time_axis := await _find_default_time_split(daemon, plan, request, planned):
         planned = msgspec.structs.replace(planned, split_time=time_axis)
@@ -184,7 +206,8 @@ async def _join_built_in_task(
     daemon.datasets.withhold(source, plan.list_withheld())
     if parent is not None:
         daemon.datasets.withhold(parent.source, plan.list_withheld())
-    daemon.tables.save(work.id, work.name, request.apply(planned, find_summary(daemon, work.id)))
+    table = request.apply(planned, find_summary(daemon, work.id))
+    daemon.tables.save(work.id, work.name, before, table)
     if not work.is_accepted or request.at_once:
         await submit_command(daemon, AcceptTask(work.id, request.at_once, grant))
         return report

@@ -11,6 +11,7 @@ from ...consent.grants import Grant, format_time_of_day
 from ...home.dataset_mappings import describe_saved_mapping
 from ...tabular.io.source_spec import Source
 from ...text.formatting import format_duration
+from ...text.user_messages import add_hint
 from .planning import AcceptancePlan
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ def describe_carried_choices(daemon: Daemon, plan: AcceptancePlan) -> list[str]:
     if daemon.history.is_refused(plan.earlier):
         notes.append(f"You last declined or left {work.name}.")
     if plan.earlier.id and not work.is_accepted:
-        choices = _list_terms(daemon, plan.consent.grant)
+        choices = list_terms(daemon, plan.consent.grant)
         if plan.consent.is_reviewed and plan.earlier.is_reviewed:
             choices.append("your review of each question")
         if data.source is not None and plan.request.source is None:
@@ -37,12 +38,13 @@ def describe_carried_choices(daemon: Daemon, plan: AcceptancePlan) -> list[str]:
         notes += describe_saved_mapping(data.mapping, [*given, *data.withheld])
     kept = [name for name in data.withheld if name not in given]
     if kept:
-        advice = f"To share one with this {work.kind}, map it to a column of the file."
-        notes.append(f"Still withheld: {', '.join(kept)}. {advice}")
+        advice = f"To share one with this {work.kind}, add --map COLUMN=LOCAL."
+        notes.append(add_hint(f"Still withheld: {', '.join(kept)}.", advice))
     return notes
 
 
-def _list_terms(daemon: Daemon, grant: Grant) -> list[str]:
+def list_terms(daemon: Daemon, grant: Grant) -> list[str]:
+    """Return a phrase for each restriction of a grant."""
     terms = []
     if grant.end is not None:
         terms.append(f"the end on {time.strftime('%Y-%m-%d at %H:%M', time.localtime(grant.end))}")

@@ -7,7 +7,6 @@ on its restrictions, and nothing that would widen the new consent.
 from __future__ import annotations
 
 import shlex
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from protocol.light_dataclasses import dataclass
@@ -16,6 +15,7 @@ from ...consent.consent_changes import ConsentChange, ConsentRecord, change_cons
 from ...consent.exposure import measure_exposure
 from ...consent.grants import Grant
 from ...daemon.work_history import Work
+from ...home.datasets import is_frame
 from ...home.standing_grants import StandingGrant, separate_ends
 from ...home.withheld_columns import list_unread
 from ...home.work_records import WorkRecord
@@ -45,7 +45,7 @@ class AcceptancePlan:
     consent: ConsentRecord
 
     def list_withheld(self) -> list[str]:
-        """Return the card's columns that the dataset must withhold from now on, if it has them.
+        """Return the card's columns that the device must withhold from now on, if it has them.
 
         The registry may have learned of a column only while the rows were read.
         """
@@ -81,7 +81,9 @@ async def plan_acceptance(
     if not work.is_custom:
         given = request.map or {}
         has_frame = caller != "owner"
-        data = await choose_data(daemon, work, earlier, request.source, given, has_frame=has_frame)
+        data = await choose_data(
+            daemon, work, earlier, request.source, given, request.share, has_frame=has_frame
+        )
     if standing is not None:
         _check_standing_call(daemon, earlier, data)
     consent = plan_consent(daemon, work, request, standing)
@@ -100,7 +102,7 @@ def plan_consent(
     if work.study is None:
         grant = daemon.node.get_terms(work.id)
     if grant == Grant() and earlier.id not in work.ids:
-        grant = replace(earlier.grant, publish=None, standing="", standing_until=None)
+        grant = earlier.inherited_grant
     change = ConsentChange()
     now = daemon.clock.now()
     if not isinstance(request, AcceptanceOnTerms):
@@ -126,6 +128,10 @@ def _check_library_call(
     command = shlex.join(["chinwag", "task", "accept", work.name])
     if work.task is None:
         raise ControlError(f"{work.name} has no built-in model.", command, Exit.USAGE)
+    if may_accept and earlier.permitted_id == work.original_id:
+        return
+    if earlier.source is not None and is_frame(daemon.home.path, earlier.source):
+        command += " --without-rows"  # The stored frame may be gone, or lack a column.
     if daemon.history.is_refused(earlier) or work.task.author.hex() in daemon.declined.authors:
         raise ControlError(f"You have declined or left {work.name}.", command, Exit.REFUSED)
     if earlier.exposure is not None and measure_exposure(work.task).exceeds(earlier.exposure):
@@ -144,9 +150,6 @@ def _check_standing_call(daemon: Daemon, earlier: WorkRecord, data: DataChoice) 
         raise refuse("your grant for an earlier request of this name has expired")
     if earlier.id and data.is_moved:
         raise refuse("you have accepted an earlier request of this name with another dataset")
-    if earlier.is_reviewed:
-        # A first start is not held, so a new study would give the analyst an unreviewed refresh.
-        raise refuse("you have reviewed the questions of an earlier study of this name")
 
 
 def refuse(reason: str) -> ControlError:

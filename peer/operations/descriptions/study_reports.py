@@ -216,6 +216,7 @@ class StudyReporter:
             budget_left = round(1 - spent, 9)
         held = self._list_held()
         advice = self._advise()
+        third_codes = find_third_codes(columns, record.binary_columns, card.columns)
         return StudySummary(
             id=log.id.hex(),
             name=card.name,
@@ -235,12 +236,7 @@ class StudyReporter:
             held_forms=[self._build_question_form(number) for number in held],
             updates=msgspec.convert(card.update_policy, UpdatePolicy),
             notes=[],
-            warnings=list(
-                map(
-                    describe_third_code,
-                    find_third_codes(columns, record.binary_columns, card.columns),
-                )
-            ),
+            warnings=[*map(describe_third_code, third_codes), *self.describe_withdrawn()],
             optional_warning=OPTIONAL_WARNING if may_waive else None,
             devices=self._list_devices(),
             unreadable=self._list_unreadable(),
@@ -257,6 +253,18 @@ class StudyReporter:
             why=advice.why,
             next=advice.next,
         )
+
+    def describe_withdrawn(self) -> list[str]:
+        """Return the warning that this device refuses questions until the next refresh, if so."""
+        withdrawn = self.member.list_withdrawn()
+        if not withdrawn or self._context.me not in self.log.cohort:
+            return []
+        subject = f"questions on {', '.join(withdrawn)}"
+        if len(withdrawn) == len(self.log.card.columns):
+            subject = "all questions"
+        return [
+            f"Until the study's next refresh, this device refuses {subject}, because the rows that it has frozen predate your change."
+        ]
 
     def describe_question(self, number: int, *, with_answer: bool = True) -> StudyQuestion:
         number = self.log.follow_replacements(number)

@@ -18,6 +18,7 @@ from ...core.studies.coordinator import Studies
 from ...core.tasks.owner_decision import OwnerDecision
 from ...home.standing_grants import (
     AcceptedRequest,
+    GrantState,
     StandingGrant,
     load_standing_grants,
     save_standing_grants,
@@ -36,7 +37,7 @@ log = logging.getLogger(__name__)
 TRIGGERS: Final = (
     "task.offered", "task.revised", "task.left", "study.offered", "questions.changed",
     "sharing.resumed", "data.read", "standing.changed", "task.changed", "peer.connected", "gap",
-    "grant.changed",
+    "grant.changed", "withheld.changed",
 )  # fmt: skip
 """The events after which a request may have arrived, or have become acceptable."""
 
@@ -93,9 +94,12 @@ class StandingAcceptor:
 
     def list_active(self) -> list[StandingGrant]:
         """Return the standing grants that are in force."""
-        key = self._daemon.identity.key
-        now = self._daemon.clock.now()
-        return [grant for grant in self.load() if grant.get_state(key, now) == "active"]
+        return [grant for grant in self.load() if self.get_state(grant) == "active"]
+
+    def get_state(self, grant: StandingGrant) -> GrantState:
+        daemon = self._daemon
+        valid_from = daemon.node.membership.consent_valid_from
+        return grant.get_state(daemon.identity.key, daemon.clock.now(), valid_from)
 
     def list_requests(self) -> list[OwnerRequest]:
         """Return the open tasks with built-in models and the open studies."""

@@ -164,13 +164,23 @@ class FailingLoop(ResponseModel, frozen=True):
 
 class DeviceWarning(ResponseModel, frozen=True):
     """A problem that leaves the daemon running. `kind` is `remote-page` if the page's address
-    cannot be used, and `upgraded` if the installation has changed since the daemon started.
+    cannot be used, `upgraded` if the installation has changed since the daemon started, and
+    `restored-consent` for a consent from a backup that waits for the owner.
     """
 
     kind: str
     message: str
     next: str
     hint: str
+
+
+class Joining(ResponseModel, frozen=True):
+    """This device's request to join a network whose inviter must confirm the `words`. `refusal`
+    says why it has ended without membership.
+    """
+
+    words: list[str]
+    refusal: str | None
 
 
 class Status(ResponseModel, frozen=True, kw_only=True):
@@ -210,6 +220,7 @@ class Status(ResponseModel, frozen=True, kw_only=True):
     updates: UpdateStatus | UnsetType = UNSET
     feeds: list[FeedStatus] | UnsetType = UNSET
     failing_loops: list[FailingLoop] | UnsetType = UNSET
+    joining: Joining | UnsetType = UNSET
     device_warnings: list[DeviceWarning] | UnsetType = UNSET
     published: list[Published]
     tasks: list[TaskStatus]

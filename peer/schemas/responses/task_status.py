@@ -124,6 +124,8 @@ class TaskStatus(ResponseModel, frozen=True):
     history_alone: list[tuple[float, float]]
     history_now: list[tuple[float, float]]
     joined: list[tuple[float, str]]
+    is_undescribed: bool | UnsetType = UNSET
+    """True if a fault has prevented this task's description. `why` names it."""
     created: int | UnsetType = UNSET
     training_progress: float | UnsetType = UNSET
     """The completed share of the gossip training that is under way. `is_settled` is then false."""

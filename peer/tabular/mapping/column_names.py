@@ -116,6 +116,11 @@ def match_ignoring_case(
     return matches
 
 
+def fold_name(name: str) -> str:
+    """Return the form that all spellings of a column's name share. One letter keeps its case."""
+    return name if len(name) == 1 else name.casefold()
+
+
 def split_key(key: str, names: Collection[str]) -> tuple[str | None, str | None]:
     """Split a mapping key into its column and its cell. The cell is None for an alias, and both are
     None for an unknown column.

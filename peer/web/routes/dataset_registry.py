@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import msgspec
 from starlette.requests import Request
 
+from ...operations.commands import note_restriction
 from ...operations.departures import remove_dataset
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
@@ -52,10 +53,10 @@ class DatasetReader(ResponseModel, frozen=True):
 class DatasetSummary(ResponseModel, frozen=True):
     """A named dataset. Routes that take a `source` also take its `id` or `name`.
 
-    `map` is proposed to every new task and study, and `withheld` lists the columns that those do
-    not read. `budget` is its id in `/budgets`, and `shares_budget_with` names the dataset whose
-    rows it repeats. `is_copy` is true if the file is an upload, `is_fed` if a feed has written it,
-    and `is_frame` if an estimator has.
+    `map` is proposed to every new task and study, and `withheld` lists its columns that this
+    device withholds. `budget` is its id in `/budgets`, and `shares_budget_with` names the dataset
+    whose rows it repeats. `is_copy` is true if the file is an upload, `is_fed` if a feed has
+    written it, and `is_frame` if an estimator has.
     """
 
     id: str
@@ -119,6 +120,8 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         added = await daemon.datasets.add(
             source, params.name, replace=params.replace, mapping=params.map
         )
+        if params.map:
+            await note_restriction(daemon)
         return msgspec.convert(added, DatasetAdded)
 
     async def upload(request: Request) -> DatasetAdded:

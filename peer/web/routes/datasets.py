@@ -28,7 +28,7 @@ from ...tabular.io.source_spec import Source
 from ...tabular.profiling.rare_classes import ClassChoice
 from ...text.errors import ControlError
 from ..routing import json_route, parse_query, resolve_task
-from . import dataset_registry, default_updates
+from . import dataset_registry, default_updates, withheld_columns
 from .boosting_privacy_limits import enforce_tree_limits
 from .uploads import TableLayout, UploadQuery, receive_upload
 
@@ -294,6 +294,8 @@ class Preview(ResponseModel, frozen=True):
     """In a task with several targets, those that the file lacks and can do without."""
     carried: list[str] | UnsetType = UNSET
     """Notes on the restrictions that an acceptance would carry over."""
+    withheld: list[str] | UnsetType = UNSET
+    """The task's columns that this device keeps from it."""
     refusal: str | UnsetType = UNSET
     dataset: str | UnsetType = UNSET
     forecast: NoiseForecast | UnsetType = UNSET
@@ -367,6 +369,7 @@ def routes(daemon: Daemon) -> list[Route]:
         *_create_preview_routes(daemon),
         *dataset_registry.routes(daemon),
         *default_updates.routes(daemon),
+        *withheld_columns.routes(daemon),
     ]
 
 
@@ -403,7 +406,8 @@ def _create_preview_routes(daemon: Daemon) -> list[Route]:
         except ControlError as error:
             return {**EMPTY_PREVIEW, "error": error.sentence, "next": error.next}
         carried = describe_carried_choices(daemon, plan)
-        return _add_privacy_checks(daemon, task, {**preview, "carried": carried}, table.holdout)
+        preview = {**preview, "carried": carried, "withheld": plan.data.withheld}
+        return _add_privacy_checks(daemon, task, preview, table.holdout)
 
     return [
         json_route("GET", "/tasks/{id}/preview", preview, Preview, command="chinwag task accept"),

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from starlette.requests import Request
 
-from ...home.config import ConfigError, UpdatePolicy, load_config, save_config
+from ...home.config import ConfigError, UpdatePolicy, load_config
+from ...home.config_changes import save_changes
 from ...home.default_updates import (
     CHOICES,
     ENVIRONMENT_VARIABLE,
@@ -70,7 +71,8 @@ def save_default_updates(daemon: Daemon, policy: str) -> None:
             "unset it, then restart Chinwag",
             Exit.REFUSED,
         )
-    save_config(daemon.home, with_default_updates(load_config(daemon.home), policy))
+    config = load_config(daemon.home)
+    save_changes(daemon.home, config, with_default_updates(config, policy))
 
 
 def routes(daemon: Daemon) -> list[ApiRoute]:

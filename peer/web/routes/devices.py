@@ -21,7 +21,7 @@ from protocol.membership.revocations import MayNotRevoke
 
 from ...core.events import ConfirmMember, ExtensionCommand, NamePeer, RevokePeer
 from ...doctor.unreachable_peers import explain_unreachable
-from ...links.verification_words import derive_verification_words
+from ...links.verification_words import NO_NETWORK, derive_verification_words
 from ...operations.commands import resolve_peer, submit_command
 from ...operations.descriptions.connection_reports import (
     ConnectionReporter,
@@ -140,16 +140,20 @@ class Peers(ResponseModel, frozen=True):
 class Joined(ResponseModel, frozen=True):
     """The result of joining: the network id, this device's peer id and the verification words that
     the inviter also shows.
+
+    With `is_waiting`, the device becomes a member only once the inviter's owner has confirmed the
+    words, and `network` is null. `joining` in the status follows that wait.
     """
 
-    network: str
+    network: str | None
     peer: str
     words: list[str]
+    is_waiting: bool = False
 
 
 class Guest(ResponseModel, frozen=True):
-    """A newly joined device that the owner must authenticate by checking that it displays the same
-    `words`. It joined at `since`.
+    """A device that joins once the owner has checked that it displays the same `words`. It has
+    waited from `since`.
     """
 
     id: str
@@ -201,6 +205,7 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         json_route("POST", "/peers/{id}/keep", endpoints.keep, command="chinwag revoke --dismiss"),
         *invites.routes(daemon),
         json_route("POST", "/join", endpoints.join, command="chinwag join"),
+        json_route("POST", "/join/cancel", endpoints.cancel_join, command="chinwag join --cancel"),
         json_route("GET", "/pending", endpoints.pending, command="chinwag admit"),
         json_route("POST", "/pending/{id}", endpoints.confirm, command="chinwag admit"),
         json_route("POST", "/revocations", endpoints.revoke, command="chinwag revoke"),
@@ -292,7 +297,10 @@ class DeviceEndpoints:
 
     async def join(self, request: Request, params: JoinRequest) -> Joined:
         """Join a network using an invite link."""
-        await self._daemon.network.join(params.link, params.name, params.leave_network, params.at)
+        network = self._daemon.network
+        waiting = await network.join(params.link, params.name, params.leave_network, params.at)
+        if waiting is not None:
+            return Joined(None, waiting.peer, list(waiting.words), is_waiting=True)
         identity = self._daemon.identity
         words = await asyncio.to_thread(
             derive_verification_words,
@@ -302,20 +310,27 @@ class DeviceEndpoints:
         )
         return Joined(network=identity.network.hex(), peer=identity.peer.hex(), words=list(words))
 
+    async def cancel_join(self, request: Request) -> PeerNamed:
+        """Withdraw a request to join that waits for its confirmation, or dismiss its refusal."""
+        self._daemon.network.cancel_join()
+        return PeerNamed(peer=self._daemon.identity.peer.hex())
+
     async def pending(self, request: Request) -> Pending:
         """List the new devices whose verification words the owner has not yet compared."""
         identity = self._daemon.identity
         guests = []
         for guest in self._daemon.guests():
+            is_member = guest.peer in self._daemon.node.membership.certificates
+            network = identity.network if is_member else NO_NETWORK
             words = await asyncio.to_thread(
-                derive_verification_words, identity.network, identity.peer, guest.peer
+                derive_verification_words, network, identity.peer, guest.peer
             )
             short = format_short_id(guest.peer)
             guests.append(Guest(guest.peer.hex(), short, guest.name, guest.since, list(words)))
         return Pending(pending=guests)
 
     async def confirm(self, request: Request, params: Comparison) -> PeerNamed:
-        """Confirm a new device if its verification words match, or revoke it if they do not."""
+        """Confirm a new device if its verification words match, or turn it away if they do not."""
         reference = request.path_params["id"]
         matches = [
             g.peer

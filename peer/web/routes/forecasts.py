@@ -156,10 +156,9 @@ def routes(daemon: Daemon) -> list[Route]:
         task, card = _resolve_forecast_task(daemon, request)
         if card["forecast"].get("is_mixed") and not choice.serves_mixture:
             raise ControlError(f"{card['name']} always serves the mixture.", None, Exit.USAGE)
-        table = daemon.sources.table(task, card["name"])
-        daemon.tables.save(
-            task, card["name"], msgspec.structs.replace(table, serves_mixture=choice.serves_mixture)
-        )
+        before = daemon.sources.table(task, card["name"])
+        table = msgspec.structs.replace(before, serves_mixture=choice.serves_mixture)
+        daemon.tables.save(task, card["name"], before, table)
         return ServedForecast(serves_mixture=choice.serves_mixture)
 
     async def set_kind(request: Request, choice: KindChoice) -> ChosenKind:
@@ -168,12 +167,13 @@ def routes(daemon: Daemon) -> list[Route]:
         report = await daemon.forecasts.get(task)
         if report.select(choice.series) is None:
             raise _refuse_series(card["name"], choice.series)
-        table = daemon.sources.table(task, card["name"])
-        mapping = table.map | {choice.series + KIND_KEY_SUFFIX: choice.kind}
-        table = msgspec.structs.replace(table, map=mapping)
-        await daemon.try_rows(task, table)
-        daemon.tables.save(task, card["name"], table)
-        await submit_command(daemon, RowsChanged(task))
+        async with daemon.history.get_lock(task):
+            before = daemon.sources.table(task, card["name"])
+            mapping = before.map | {choice.series + KIND_KEY_SUFFIX: choice.kind}
+            table = msgspec.structs.replace(before, map=mapping)
+            await daemon.try_rows(task, table)
+            daemon.tables.save(task, card["name"], before, table)
+            await submit_command(daemon, RowsChanged(task))
         return ChosenKind(series=choice.series, kind=choice.kind)
 
     async def propose(request: Request, choices: ForecastChoices) -> Mapping[str, Any]:

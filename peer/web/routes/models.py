@@ -157,8 +157,9 @@ def routes(daemon: Daemon) -> list[Route]:
         """
         task, card = resolve_task(daemon, request)
         check_task_supported(card)
-        table = choice.apply(daemon.sources.table(task, card["name"]), card)
-        daemon.tables.save(task, card["name"], table)
+        before = daemon.sources.table(task, card["name"])
+        table = choice.apply(before, card)
+        daemon.tables.save(task, card["name"], before, table)
         return Serving(**table.serving)
 
     async def renew(request: Request) -> StoredState:

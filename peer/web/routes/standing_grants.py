@@ -25,7 +25,7 @@ from ...core.tasks.owner_decision import OwnerDecision
 from ...home.config import load_config
 from ...home.datasets import Dataset
 from ...home.standing_grants import StandingGrant, Statement
-from ...operations.commands import resolve_peer
+from ...operations.commands import note_restriction, resolve_peer
 from ...operations.standing.acceptor import StandingAcceptor
 from ...operations.standing.renewal import plan_renewal
 from ...operations.standing.requests import OwnerRequest
@@ -226,6 +226,7 @@ class StandingGrantApi:
         self._acceptor.save([*grants, grant])
         for work in moved:
             await work.move(grant)
+        await note_restriction(self._daemon)
         self._daemon.publish("standing.changed", {"name": terms.device_name})
         await self._acceptor.review()
         self._acceptor.start()
@@ -263,6 +264,7 @@ class StandingGrantApi:
         if grant.revoked_at is None:
             grant.revoked_at = self._daemon.clock.now()
             self._acceptor.save(grants)
+            await note_restriction(self._daemon)
         if params.leave:
             for running in self._list_running(grant):
                 await running.leave()
@@ -301,7 +303,16 @@ class StandingGrantApi:
         self._check_terms(terms)
         if params.topics:
             terms = self._add_topics(terms, params.topics)
-        return terms
+        # Standing consent never reads a withheld column, and must not cover it once it is released.
+        withheld = self._daemon.datasets.registry.load_withheld()
+        columns = [name for name in terms.columns if name not in withheld]
+        return msgspec.structs.replace(terms, columns=columns)
+
+    def _has_all_columns(self, terms: StandingTerms) -> bool:
+        """Return True if the terms name every column of their dataset that is not withheld."""
+        omitted = set(self._daemon.datasets.require(terms.dataset).columns) - set(terms.columns)
+        withheld = self._daemon.datasets.registry.load_withheld()
+        return all(name in withheld for name in omitted)
 
     def _add_topics(self, terms: StandingTerms, topics: bool | list[str]) -> StandingTerms:
         """Extend the terms to the topics of the dataset's feed. A list holds the topics that the
@@ -319,7 +330,7 @@ class StandingGrantApi:
                 f"{terms.dataset_name} records other topics: {', '.join(subscription.topics)}."
             )
             raise ControlError(message, "chinwag allow DEVICE --topics", Exit.USAGE)
-        if set(terms.columns) != set(self._daemon.datasets.require(terms.dataset).columns):
+        if not self._has_all_columns(terms):
             raise ControlError(
                 "Consent for a feed's topics covers all its columns, so it cannot be limited to some.",
                 None,
@@ -366,9 +377,9 @@ class StandingGrantApi:
                     Exit.REFUSED,
                 )
             available = self._daemon.datasets.require(terms.dataset).columns
-            columns = [
-                name for name in list_local_columns(request.card, use.mapping) if name in available
-            ]
+            withheld = self._daemon.datasets.registry.load_withheld()
+            read = list_local_columns(request.card, use.mapping)
+            columns = [name for name in read if name in available and name not in withheld]
             return msgspec.structs.replace(terms, columns=columns)
         raise NotFound(
             f"This device takes part in no task or study {reference[:64]!r}.", "chinwag task list"
@@ -404,7 +415,7 @@ class StandingGrantApi:
                 None,
                 Exit.USAGE,
             )
-        if terms.later_columns and set(terms.columns) != set(available):
+        if terms.later_columns and not self._has_all_columns(terms):
             message = "Consent for later columns covers all columns, so it cannot name only some."
             raise ControlError(message, None, Exit.USAGE)
         if terms.open_tasks and terms.updates != "immediate":
@@ -424,7 +435,7 @@ class StandingGrantApi:
 
     def _describe(self, grant: StandingGrant) -> StandingGrantSummary:
         statement = grant.statement
-        state = grant.get_state(self._daemon.identity.key, self._daemon.clock.now())
+        state = self._acceptor.get_state(grant)
         waiting = []
         for request in self._acceptor.list_requests():
             is_waiting = (

@@ -102,6 +102,7 @@ class StudyCheckRequest(RequestModel, frozen=True):
 
     source: str | None = None
     map: dict[str, str] = msgspec.field(default_factory=dict)
+    share: tuple[str, ...] = ()
 
 
 class UnconfirmedUnit(ResponseModel, frozen=True):
@@ -117,7 +118,8 @@ class UnconfirmedUnit(ResponseModel, frozen=True):
 
 class StudyCheck(ResponseModel, frozen=True):
     """How a study would read a dataset. `map` includes the dataset's saved entries, and `unmatched`
-    lists values that the study lacks.
+    lists values that the study lacks. `withheld` holds the study's columns that this device keeps
+    from it.
 
     If the dataset is in other units than the study, `units` lists those that need confirming, and
     `error` and `next` say so in words.
@@ -128,6 +130,7 @@ class StudyCheck(ResponseModel, frozen=True):
     notes: list[str]
     map: dict[str, str]
     unmatched: list[UnmatchedValue]
+    withheld: list[str]
     units: list[UnitQuestion] | UnsetType = UNSET
     unconfirmed_units: list[UnconfirmedUnit] | UnsetType = UNSET
     doubts: list[ReadingDoubt] | UnsetType = UNSET
@@ -300,12 +303,13 @@ class StudyApi:
 
     async def _check_own_file(self, card: StudyCard, source: str, given: dict[str, str]) -> None:
         """Raise ControlError if the file that the analyst will contribute leaves a doubt open."""
-        mapping = given
-        dataset = self._daemon.datasets.registry.find(source)
+        registry = self._daemon.datasets.registry
+        withheld = registry.load_withheld().select(column.name for column in card.columns)
+        mapping = dict.fromkeys(withheld, ABSENT) | given
+        dataset = registry.find(source)
         if dataset is not None:
-            entries = dict.fromkeys(set(dataset.withheld) & {c.name for c in card.columns}, ABSENT)
             wanted = list_study_columns(card)
-            mapping = complete_mapping(dataset.mapping, dataset.columns, wanted, entries | given)
+            mapping = complete_mapping(dataset.mapping, dataset.columns, wanted, mapping)
         file = StudyFile(source, mapping, settles=True)
         preview = await self._daemon.read_file(PreviewStudy(card.encode(), file, {}))
         if not isinstance(preview, UnitsUnknown):
@@ -317,7 +321,7 @@ class StudyApi:
         This shares nothing.
         """
         study = self._find_open_study(request)
-        acceptance = schemas.StudyAcceptance(params.source, params.map)
+        acceptance = schemas.StudyAcceptance(params.source, params.map, share=params.share)
         plan = await plan_acceptance(self._daemon, study.log.id, acceptance)
         file = plan_study_file(self._daemon, plan)
         source = file.source
@@ -332,6 +336,7 @@ class StudyApi:
                 "notes": [],
                 "map": mapping,
                 "unmatched": [],
+                "withheld": plan.data.withheld,
                 **report.to_json(),
             }
         unit_doubts = [
@@ -350,6 +355,7 @@ class StudyApi:
             "notes": notes,
             "map": mapping,
             "unmatched": report.unmatched,
+            "withheld": plan.data.withheld,
             "unconfirmed_units": report.unconfirmed_units,
             "doubts": msgspec.to_builtins([*report.doubts, *unit_doubts]),
         }
@@ -359,13 +365,14 @@ class StudyApi:
     ) -> schemas.StudyAccepted:
         """Contribute a dataset to a study, after checking that it has the study's columns."""
         study = self._find_open_study(request)
-        plan = await plan_acceptance(self._daemon, study.log.id, params)
-        notes = describe_carried_choices(self._daemon, plan)
-        joined = await apply_acceptance(self._daemon, plan)
+        async with self._daemon.history.get_lock(study.log.id):
+            plan = await plan_acceptance(self._daemon, study.log.id, params)
+            notes = describe_carried_choices(self._daemon, plan)
+            joined = await apply_acceptance(self._daemon, plan)
         assert isinstance(joined, StudyJoined)
         report = joined.rows
         notes += [*report.notes, *joined.warnings]
-        notes += describe_doubts(study, report.doubts)
+        notes += [*describe_doubts(study, report.doubts), *study.describe_withdrawn()]
         problem = study.member.find_budget_problem(study.member.get_unspent())
         if problem:
             statement = f"The dataset's budget does not cover the whole study. {problem}"

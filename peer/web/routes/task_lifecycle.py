@@ -86,6 +86,7 @@ class ProposalQuery(RequestModel, frozen=True):
     with_preview: bool = False
     classes: tuple[str, ...] = ()
     caller: Caller = "owner"
+    share: tuple[str, ...] = ()
 
 
 class FoundProposal(ProposedValues, frozen=True, kw_only=True):
@@ -100,6 +101,9 @@ def routes(daemon: Daemon) -> list[Route]:
     tasks = LifecycleEndpoints(daemon)
     return [
         json_route("POST", "/tasks/{id}/start", tasks.start, command="chinwag task start"),
+        json_route(
+            "POST", "/tasks/{id}/permit", tasks.permit, command="chinwag task accept --without-rows"
+        ),
         json_route("POST", "/tasks/{id}/read", tasks.read, command="chinwag task wait"),
         json_route("POST", "/tasks/{id}/close", tasks.close, command="chinwag task close"),
         json_route(
@@ -181,6 +185,15 @@ class LifecycleEndpoints:
 
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
+
+    async def permit(self, request: Request) -> TaskNamed:
+        """Consent to a task without giving it rows. `chinwag.accept` can then join it, even if it
+        was refused, or discloses more than the last task of its name.
+        """
+        task, summary = resolve_task(self._daemon, request)
+        reject_revised(request, summary)
+        self._daemon.history.note_permission(task)
+        return TaskNamed(id=task.hex())
 
     async def read(self, request: Request) -> TaskNamed:
         """Update the task's feed, and start reading all that its source holds. From the answer on,
@@ -326,7 +339,9 @@ class LifecycleEndpoints:
         leaves this device.
         """
         task, _ = self.resolve_extensible(request)
-        acceptance = AcceptanceOnTerms(source=params.source, map=params.map, caller=params.caller)
+        acceptance = AcceptanceOnTerms(
+            source=params.source, map=params.map, caller=params.caller, share=params.share
+        )
         plan = await plan_acceptance(self._daemon, task, acceptance)
         proposal = await find_proposal(
             self._daemon,

@@ -32,6 +32,7 @@ from ...home.default_updates import load_default_updates
 from ...home.own_devices import owns_all_devices
 from ...learning.multi_model_tasks.consent_text import describe_structure
 from ...learning.trees.privacy_limits import TREE_ADVICE, suggest_tree_model
+from ...operations.acceptance.notes import list_terms
 from ...operations.descriptions.noise_forecast import NoiseForecast, forecast_noise
 from ...schemas.requests import RequestModel
 from ...schemas.responses import Member, ResponseModel
@@ -95,6 +96,19 @@ class DefinitionsRequest(RequestModel, frozen=True):
     define: Annotated[tuple[str, ...], msgspec.Meta(max_length=MAX_DEFINITIONS)] = ()
     where: Annotated[tuple[str, ...], msgspec.Meta(max_length=MAX_DEFINITIONS)] = ()
     target: str | None = None
+
+
+class TaskName(RequestModel, frozen=True):
+    """The name of a task that this device is about to create."""
+
+    name: str
+
+
+class InheritedTerms(ResponseModel, frozen=True):
+    """The restrictions that a new task would keep from the last acceptance of its name."""
+
+    terms: list[str]
+    has_expired: bool
 
 
 class Recommendation(ResponseModel, frozen=True):
@@ -200,7 +214,13 @@ def routes(daemon: Daemon) -> list[Route]:
             )
         }
 
+    async def inherit(request: Request, params: TaskName) -> InheritedTerms:
+        """Return the terms with which this device would take part in a new task of some name."""
+        grant = daemon.history.find_named_record("task", params.name).inherited_grant
+        return InheritedTerms(list_terms(daemon, grant), grant.has_expired(daemon.clock.now()))
+
     return [
+        json_route("POST", "/tasks/inherited", inherit, command="chinwag task new"),
         json_route("POST", "/tasks/plan", plan, command="chinwag task new"),
         json_route("POST", "/tasks/define", define, Understood, command="chinwag task new"),
     ]

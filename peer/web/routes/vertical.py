@@ -36,7 +36,7 @@ from ...core.vertical.task_summary import OFFER_DISCLOSURE
 from ...home.dataset_mappings import WantedColumn, is_number_or_missing, list_recodes
 from ...learning.errors import DataError, describe_os_error
 from ...learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
-from ...operations.commands import resolve_peer, submit_command
+from ...operations.commands import note_restriction, resolve_peer, submit_command
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel, VerticalTaskStatus
 from ...schemas.responses.vertical import JointPredictions
@@ -67,7 +67,8 @@ class JoinedTable(RequestModel, frozen=True, kw_only=True):
 
     `source` is a file, or the name or id of a dataset. With `bucket_s`, rows are matched by time
     intervals of that many seconds. `map` says how cells of numeric columns are read, and answers
-    doubts. With `is_dry_run`, the table is only validated.
+    doubts. `share` names the columns to read although this device withholds them. With
+    `is_dry_run`, the table is only validated.
     """
 
     source: str
@@ -79,6 +80,7 @@ class JoinedTable(RequestModel, frozen=True, kw_only=True):
     drop: tuple[str, ...] = ()
     kinds: dict[str, str] = msgspec.field(default_factory=dict)
     map: dict[str, str] = msgspec.field(default_factory=dict)
+    share: tuple[str, ...] = ()
     is_dry_run: bool = False
 
     def choose_rule(self, default: JoinRule) -> JoinRule:
@@ -123,13 +125,15 @@ class NewVerticalTask(JoinedTable, frozen=True, kw_only=True):
 
 class VerticalSource(RequestModel, frozen=True):
     """A request that selects the file or dataset of an existing vertical task. Omitted fields keep
-    the task's current settings.
+    the task's current settings. `share` names the columns to read although this device withholds
+    them.
     """
 
     source: str | None = None
     timezone: str | None = None
     duplicates: Literal["first", "last", "mean"] | None = None
     map: dict[str, str] = msgspec.field(default_factory=dict)
+    share: tuple[str, ...] = ()
 
     def apply_to(self, table: TableSettings) -> TableSettings:
         if self.source and self.source != table.source:
@@ -400,7 +404,9 @@ class VerticalApi:
         there.
         """
         async with self._retain(None, {}):
-            return await self._submit("leave", self._resolve(request), erase=body.erase)
+            status = await self._submit("leave", self._resolve(request), erase=body.erase)
+        await note_restriction(self._daemon)
+        return status
 
     async def predict(self, request: Request, body: PredictionRows) -> JointPredictions:
         """Predict the rows of a local file with a vertical federated model. Rows that another party
@@ -565,16 +571,38 @@ class VerticalApi:
         table = TableSettings(
             body.source, body.join_on, body.timezone, body.duplicates, target=target, map=mapping
         )
-        dataset = await self._daemon.datasets.inspect(body.source)
-        withheld = []
-        if dataset is not None:
-            withheld = [name for name in dataset.withheld if name in dataset.columns]
+        dataset = await self._daemon.datasets.inspect(body.source, selects_columns=True)
+        withheld = self._list_withheld(() if dataset is None else dataset.columns, body.share)
         for name in set(withheld).intersection([body.join_on, target]):
             sentence = f"The task needs the column {name}, which you withhold."
-            command = shlex.join(["chinwag", "data", "add", body.source, "--map", f"{name}="])
-            raise ControlError(sentence, command, Exit.REFUSED)
+            raise ControlError(sentence, f"add --map {quote(f'{name}={name}')}", Exit.REFUSED)
         job = InspectTable(table, join.encode(), model, (*body.drop, *withheld), body.kinds)
         return (await self._daemon.read_file(job)).inspection
+
+    def _list_withheld(self, columns: Sequence[str], share: Sequence[str]) -> list[str]:
+        withheld = self._daemon.datasets.registry.load_withheld().select(columns)
+        return [name for name in withheld if name not in share]
+
+    def _require_shared(self, task: VerticalTask, body: VerticalSource, verb: str) -> None:
+        """Raise ControlError if a task would begin to read a withheld column. Its card fixes the
+        columns, so it cannot go on without one.
+        """
+        withheld = self._list_withheld(task.table.read_columns, body.share)
+        if not withheld:
+            return
+        name = task.card.name
+        options = shlex.join(f"--map={column}={column}" for column in withheld)
+        sentence = (
+            f"{name} would read {', '.join(withheld)}, which you withhold. To share that with this task, "
+            f"run `chinwag task {verb} {quote(name)} {options}`. Otherwise the task must be created again."
+        )
+        remedy = None
+        if not task.is_lead:
+            table = task.table
+            words = ["chinwag", "data", "offer", table.original or table.source]
+            lead = self._daemon.node.get_name(task.peers[0])
+            remedy = shlex.join([*words, "--join-on", table.join_on, "--to", lead])
+        raise ControlError(sentence, remedy, Exit.REFUSED)
 
     def _load_saved_readings(self, source: str) -> dict[str, str]:
         """Return the readings of cells as numbers or as missing that a source's dataset keeps."""
@@ -590,6 +618,8 @@ class VerticalApi:
         """
         table = body.apply_to(task.table)
         is_new = task.decision == OwnerDecision.OFFERED or table.source != task.table.source
+        if is_new or task.decision == OwnerDecision.LEFT:
+            self._require_shared(task, body, verb)
         if is_new:
             table = replace(table, map=task.table.map | self._load_saved_readings(table.source))
             table = body.apply_to(table)

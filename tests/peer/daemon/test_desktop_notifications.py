@@ -17,7 +17,7 @@ def test_notification_names_requester_and_task():
     assert title == "laptop asks for your help"
     assert text.startswith("pumps.")
     assert (
-        build_notification("member.joined", {"name": "tablet", "is_waiting": True}, list)[0]
+        build_notification("member.joined", {"name": "tablet", "is_guest": True}, list)[0]
         == "tablet wants to join"
     )
 

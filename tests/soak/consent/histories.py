@@ -21,6 +21,7 @@ import chinwag
 from chinwag.custom_models.task_lookup import Reporter, create_task
 from chinwag.estimators.backend_interface import NoJointModel
 
+from .column_steps import ColumnSteps
 from .daemons import simulate_daemons
 from .model import FIRST_FILE, Owner, Standing, Work
 
@@ -65,6 +66,7 @@ class History:
     def __init__(self, network, seed):
         self.network = network
         self.random = Random(seed)
+        self._column_steps = ColumnSteps(self, Random(f"columns {seed}"))
         self.author, self.owner, *_ = network.devices
         self.model = Owner(set(NAMES) - {"owner"}, network.now)
         self.log = []
@@ -84,6 +86,10 @@ class History:
             step()
             self.model.settle(self.network.now)
             self.network.run(SETTLE_S)
+            if self._column_steps.play():
+                self.model.settle(self.network.now)
+                self.network.run(SETTLE_S)
+            self._check_frozen_rows()
             self._check_sharing()
             self._check_statements()
             assert not self._violations, self._violations
@@ -142,7 +148,6 @@ class History:
         self.model.settle(self.network.now)
         self._type(self.author, *REQUESTS[work.name][0].split(), "--yes")
         if work.is_study:
-            # The first start is never held for review, so it must precede the owner's choice.
             self.network.run(SETTLE_S)
             self._ask_study("start", {"partial": True})
 
@@ -173,6 +178,8 @@ class History:
         kept = work.withheld.difference(choices.get("withhold", ()))
         output = self._type(self.owner, *words)
         assert ("Still withheld: lab" in output) == bool(kept), output
+        is_listed = "lab" in output.partition("Reads")[2].partition("Sends")[0].casefold()
+        assert is_listed == ("lab" in work.columns - work.withheld), output
 
     def _fit(self):
         """Give the task the rows of a data frame, with `chinwag.accept` or with `fit`."""
@@ -254,7 +261,9 @@ class History:
     def _allow(self):
         columns = self.random.choice([COLUMNS, COLUMNS, ("age", "bmi", "death")])
         extras = frozenset(name for name in ("exact", "noise") if self.random.random() < 0.75)
-        words = ["allow", "author", "--updates", "immediate", "--columns", ",".join(columns)]
+        header = self._files[self.owner][FIRST_FILE].read_text().partition("\n")[0].split(",")
+        spellings = [name for name in header if name.casefold() in columns]
+        words = ["allow", "author", "--updates", "immediate", "--columns", ",".join(spellings)]
         words += ["--exact-answers"] * ("exact" in extras)
         words += ["--epsilon=3"] * ("noise" in extras)
         day, end = self._choose_last_day()
@@ -301,6 +310,7 @@ class History:
         for path, content in files.items():
             path.write_bytes(content)
         self.network.wake(self.owner)
+        self.model.notice_restore()
         self.model.started_at = self.network.now
         for other in self.model.work.values():
             other.counts_from = self.network.now
@@ -376,14 +386,36 @@ class History:
             if work.is_study:
                 assert mean is not None, "the study has no answer"
                 assert (mean < 0) == (not work.withheld), f"the mean of lab is {mean}"
+            elif work.name == "risk":
+                received = self._read_received_lab()
+                assert (received < 0) == (not work.withheld), f"the mean of lab is {received}"
         if "noisy" in self.model.work and self.model.work["noisy"].sent_at < 0:
             spent = [budget["spent"] for budget in self.owner.read("budget")["budgets"]]
             assert not any(spent), "the owner has paid for nothing"
 
+    def _read_received_lab(self):
+        """Return the mean of `lab` in the latest total of `risk` that its author has received."""
+        task = bytes.fromhex(self._read_card(self.author, "risk")["id"])
+        _, means, _ = self.author.node.participations[task].statistics.result.arrays["moments"]
+        return means[COLUMNS.index("lab")]
+
+    def _check_frozen_rows(self):
+        """Check that a study, before its refresh, yields no value that the owner has withheld."""
+        work = self.model.work.get("cohort")
+        if work is None or not work.withheld:
+            return
+        if self.author.control.get("/studies/cohort")["state"] == "running":
+            # A repeated question would get its stored answer.
+            mean = self._ask_for_lab(where=[f"age > {self._column_steps.draw_age()}"])
+            assert mean is None or mean > 0, f"the mean of the frozen lab is {mean}"
+
     def ask_for_mean(self):
         if self._ask_study("start", {"partial": True}) is None:
             return None
-        question = {"kind": "mean", "columns": ["lab"], "partial": True}
+        return self._ask_for_lab()
+
+    def _ask_for_lab(self, **fields):
+        question = {"kind": "mean", "columns": ["lab"], "partial": True, **fields}
         answer = self._ask_study("questions", {"question": question})
         if answer is None:
             return None
@@ -396,7 +428,7 @@ class History:
         path = f"/studies/cohort/questions/{number}"
         self.network.run(SETTLE_S / 2)
         entry = control.get(path)
-        if entry["state"] not in ("answered", "failed"):
+        if entry["state"] not in ("answered", "failed", "refused"):
             control.post(f"{path}/cancel")
         return entry["answer"]
 
@@ -412,9 +444,9 @@ class History:
         readers = [use | {"source": each["source"]} for each in datasets for use in each["used_by"]]
         uses = _index_open(readers, closed)
         statuses = _index_open(self.owner.read("status")["tasks"], closed)
-        withheld = {each["source"]: set(each["withheld"]) for each in datasets}
-        for number, columns in self.model.withheld.items():
-            assert withheld[str(self._files[self.owner][number])] == columns, (withheld, number)
+        withheld = self.owner.read("data", "withhold")
+        assert {name.casefold() for name in withheld["columns"]} == self.model.withheld, withheld
+        assert {each["name"] for each in withheld["readers"]} == self.model.list_readers(), withheld
         for work in self.model.work.values():
             if work.state != "accepted":
                 assert work.is_study or statuses[work.name]["state"] == work.state
@@ -456,6 +488,8 @@ class History:
     def _create_file(self, device, number):
         path = self.network.folder / f"{device.name}-{number}.csv"
         path.write_text(",".join(COLUMNS) + "\n")
+        if device is self.owner and number not in (FIRST_FILE, "frame"):
+            self._column_steps.vary_export(path, self._files[device][FIRST_FILE])
         self.add_rows(device, path, 60)
         return path
 

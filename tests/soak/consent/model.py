@@ -19,6 +19,7 @@ class Standing:
     extras: frozenset
     end: float
     is_revoked: bool = False
+    is_resting: bool = False
     replaces: Standing | None = None
 
     def covers(self, work, withheld):
@@ -43,7 +44,7 @@ class Terms:
 class Work:
     """A task or study. `state` is "offered", "accepted" or "left".
 
-    `shared` holds the dataset's withheld columns that the owner has shared with this work only.
+    `shared` holds the withheld columns that the owner has shared with this work only.
     `is_refused` and `former_end` describe the last decision under its name.
     """
 
@@ -56,6 +57,7 @@ class Work:
     withheld: frozenset = frozenset()
     shared: frozenset = frozenset()
     is_reviewed: bool = False
+    is_unconfirmed: bool = False
     terms: Terms = field(default_factory=Terms)
     standing: Standing | None = None
     standing_end: float = math.inf
@@ -78,8 +80,8 @@ class Owner:
     def __init__(self, others, now):
         self.others = frozenset(others)
         self.work = {}
-        self.withheld = {}
-        """The withheld columns of each file."""
+        self.withheld = frozenset()
+        """The columns that the owner withholds on the whole device."""
         self.parents = {}
         """For each file that `fit` has stored, the file that it counts as."""
         self.consents = []
@@ -90,14 +92,15 @@ class Owner:
 
     def accept(self, work, *, file=None, withhold=(), share=(), review=None):
         file = work.file if file is None else file
-        dataset = self.parents.get(file, file)
         if file != work.file and file not in self.parents:
             work.shared = frozenset()
-        work.shared |= self.withheld.get(dataset, frozenset()).intersection(share)
+        work.shared |= self.withheld.intersection(share)
         if work.state != "accepted" or file != work.file:
-            work.withheld = self.list_withheld(work, dataset)
+            work.withheld = self.list_withheld(work)
         work.withheld = work.withheld.union(withhold).difference(share)
-        self.withheld[dataset] = self.withheld.get(dataset, frozenset()) | work.withheld
+        work.shared -= work.withheld
+        work.is_unconfirmed = False
+        self.withheld |= work.withheld
         work.state = "accepted"
         work.file = file
         work.is_refused = False
@@ -105,10 +108,14 @@ class Owner:
         if review is not None:
             work.is_reviewed = review
 
-    def list_withheld(self, work, file):
-        """Return the columns that work would not read if the owner joined it with a file."""
-        from_dataset = self.withheld.get(file, frozenset()) & work.columns
-        return work.withheld | (from_dataset - work.shared)
+    def list_withheld(self, work):
+        """Return the columns that work would not read if the owner joined it."""
+        return work.withheld | ((self.withheld & work.columns) - work.shared)
+
+    def list_readers(self):
+        """Return the names of the running work that reads a withheld column."""
+        running = [work for work in self.work.values() if work.state == "accepted"]
+        return {work.name for work in running if (work.columns - work.withheld) & self.withheld}
 
     def fit(self, work, frame, *, may_accept):
         """Give a task the rows of a data frame, and return False if that must be refused."""
@@ -144,6 +151,7 @@ class Owner:
         """Return the names of the work that moves to a new consent, and of the work beyond it."""
         if self.consents and not self.consents[-1].is_revoked:
             consent.replaces = self.consents[-1]
+        consent.columns -= self.withheld
         self.consents.append(consent)
         moved = set()
         beyond = set()
@@ -175,6 +183,13 @@ class Owner:
         return [work for work in accepted if work.standing or work.accepted_by]
 
     # What happens without the owner
+
+    def notice_restore(self):
+        """Hold back the consent that the device's later record cannot confirm."""
+        for consent in self.consents:
+            consent.is_resting = True
+        for work in self.work.values():
+            work.is_unconfirmed = work.is_study and work.state == "accepted"
 
     def revise(self, work, *, asks_again):
         if asks_again or work.state == "left":
@@ -212,12 +227,14 @@ class Owner:
     def _is_accepted_automatically(self, work, now):
         if not self.consents or self.is_paused or work.state != "offered" or work.is_refused:
             return False
-        if work.file != FIRST_FILE or work.is_custom or work.is_reviewed:
+        if work.file != FIRST_FILE or work.is_custom:
             return False
         consent = self.consents[-1]
-        if consent.is_revoked or now >= min(consent.end, work.end, work.former_end):
+        if consent.is_revoked or consent.is_resting:
             return False
-        return consent.covers(work, self.list_withheld(work, FIRST_FILE))
+        if now >= min(consent.end, work.end, work.former_end):
+            return False
+        return consent.covers(work, self.list_withheld(work))
 
     # What may leave
 
@@ -237,7 +254,7 @@ class Owner:
 
     def find_session_ban(self, work, now, recipients):
         """Return the reason why no secure sum with these devices may begin, or None."""
-        if work.is_reviewed:
+        if work.is_reviewed or work.is_unconfirmed:
             return "not reviewed"
         if work.terms.only is not None and not recipients <= work.terms.only:
             return "other devices"

@@ -23,7 +23,7 @@ def test_daemons_do_what_the_model_of_consent_says(tmp_path):
 
 
 def forget_withheld_columns(monkeypatch):
-    monkeypatch.setattr(data_choice, "find_withheld", lambda dataset, name: None)
+    monkeypatch.setattr(data_choice, "find_withheld_reads", lambda *arguments, **keywords: {})
 
 
 def forget_namesakes(monkeypatch):

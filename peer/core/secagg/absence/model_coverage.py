@@ -54,8 +54,10 @@ class CoverageReporter:
             changes["epoch"] = max(status["epoch"], self._part.result.epoch.number)
         if "unfinished_after" in self._facts:
             changes["contributors"] = self._ledger.context.view.list_names(times)
-        if self._is_carried():
-            changes["is_current"] = self._ledger.state.scopes[self._scope].is_current
+        # A device that starts after its revocation never enters the task in its ledger.
+        scope = self._ledger.state.scopes.get(self._scope)
+        if scope is not None and self._is_carried():
+            changes["is_current"] = scope.is_current
         return changes
 
     def _is_carried(self) -> bool:

@@ -43,6 +43,7 @@ class TaskStatus(TypedDict, total=False):
     name: str
     model: str
     created: int
+    is_undescribed: bool
     cluster: str
     served: Served
     served_id: str

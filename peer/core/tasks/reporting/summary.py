@@ -119,7 +119,7 @@ def describe_common_fields(
 
 def build_empty_status(
     task_id: TaskId,
-    task: UnsupportedTask,
+    task: UnsupportedTask | Task,
     state: str,
     wait: Wait | None,
     reference: str | None = None,

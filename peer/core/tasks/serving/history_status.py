@@ -56,7 +56,7 @@ def describe_history(
         )
         for each in index.models
     ]
-    sentences = []
+    sentences = [f"Version {each} of the model was damaged on disk." for each in history.lost]
     if index.pinned is not None:
         sentences.append(f"Version {index.pinned} of the model is pinned.")
     elif index.held is not None:

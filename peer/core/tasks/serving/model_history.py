@@ -129,6 +129,20 @@ class ModelHistory:
         facts = {} if stored is None else stored.facts
         self.index = msgspec.convert(facts, HistoryIndex, str_keys=True)
         self._slots = {slot: results.get(_name_slot(slot)) for slot in range(MAX_KEPT)}
+        self.lost = [each.version for each in self.index.models if self._slots[each.slot] is None]
+        """The versions whose arrays were damaged when the history was loaded."""
+        self._drop_lost()
+
+    def _drop_lost(self) -> None:
+        """Forget the lost versions, and a pin or hold of one."""
+        index = self.index
+        lost = self.lost
+        index.models = [each for each in index.models if each.version not in lost]
+        index.scores = {key: score for key, score in index.scores.items() if key not in lost}
+        if index.pinned in lost:
+            index.pinned = None
+        if index.held in lost:
+            index.hold = None
 
     @classmethod
     def from_saved(cls, saved: Saved, task_id: TaskId) -> ModelHistory:
@@ -142,11 +156,10 @@ class ModelHistory:
     # The served model
 
     def is_outdated(self, published: KeepResult | None) -> bool:
-        """Return True if the `published` weights are of another run, or the store lost a model."""
+        """Return True if the `published` weights are of another run."""
         if not self.index.models:
             return False
-        is_damaged = any(self._slots[each.slot] is None for each in self.index.models)
-        return is_damaged or published is None or published.facts.get("run") != self.index.run
+        return published is None or published.facts.get("run") != self.index.run
 
     @property
     def served(self) -> KeptModel | None:
@@ -169,6 +182,7 @@ class ModelHistory:
             return []
         index.pinned = version
         index.end = None
+        self.lost = []
         if version is None and index.hold is not None:
             assert published is not None
             newest = index.models[-1]

@@ -5,8 +5,9 @@ import { get, post } from "./api.js";
 import { renderParagraphs } from "./controls.js";
 import { h } from "./dom.js";
 import { nameDevice } from "./sharing-record.js";
-import { state } from "./state.js";
+import { refresh, state } from "./state.js";
 
+const ANSWER_KEY = "chinwag-own-devices";
 const MAX_NAME_POLLS = 50;
 const NAME_POLL_MS = 200;
 const BEST_MODEL_NOTE = "Each device answers with the best model for its rows. You can change that for a task under Learning.";
@@ -42,6 +43,20 @@ export async function agreeToOwnDevices() {
 	const { inviter } = await post("/own-devices");
 	const datasets = listCandidates();
 	if (inviter && datasets.length === 1) await allowInviter(inviter, datasets[0]);
+}
+
+/** Keep the answer until this device has the id `peer`, which it gets when its inviter confirms it. The answer survives a reload. */
+export function rememberOwnDevices(peer) {
+	if (peer) localStorage.setItem(ANSWER_KEY, peer);
+	else localStorage.removeItem(ANSWER_KEY);
+}
+
+/** Record an answer that was given while joining, once this device is a member. */
+export async function applyRememberedAnswer() {
+	if (state.status.joining || localStorage.getItem(ANSWER_KEY) !== state.status.peer) return;
+	localStorage.removeItem(ANSWER_KEY);
+	await agreeToOwnDevices();
+	await refresh();
 }
 
 /** Render the last step for an owner whose answer has not led to a standing consent yet. */

@@ -17,6 +17,9 @@ export const renderDeviceWarnings = () =>
 const renderRequestNotice = (form, requester = form.requester, href = "#/sharing") =>
 	renderNotice(`${requester} asks you `, `to ${form.request}.`, href, "See request");
 
+const renderJoiningNotice = ({ refusal }) =>
+	refusal ? renderNotice("", refusal, "#/devices", "See devices") : renderNotice("This device waits to join. ", "Do both screens show the same words?", "#/devices", "Compare");
+
 function renderOfferNotice(card) {
 	if (isOwnTask(card)) return renderNotice("This device has yet ", `to ${card.form.request}.`, "#/sharing", "See request");
 	return renderRequestNotice(card.form, card.author_name);
@@ -36,7 +39,8 @@ export function renderRequestNotices() {
 		...getApprovals().map((approval) => renderRequestNotice(approval.per_site_form ?? approval.form)),
 		...getVerticalRequests().map((task) => renderRequestNotice(task.state === "offered" ? task.form : task.request_form)),
 		...getStudyRequests().map((study) => renderRequestNotice(study.held_forms[0] ?? study.form, study.analyst, `#/studies/${study.id}`)),
+		state.status.joining && renderJoiningNotice(state.status.joining),
 		...state.pending.map((guest) => renderNotice(`${guest.name} wants to join. `, "Do both screens show the same words?", "#/devices", "Compare")),
 		...state.standing.flatMap(renderAcceptanceNotices),
-	];
+	].filter(Boolean);
 }

@@ -75,13 +75,14 @@ const isInForce = (grant) => grant.state === "active" && !isRemoved(grant.terms.
 const LAPSES = {
 	active: "That device was removed, so it can make no more requests.",
 	ended: "Its last day has passed, so new requests ask you first.",
+	resting: "This device was restored from a backup, so new requests ask you first. Give it again below.",
 	revoked: "You have revoked it, so new requests ask you first.",
 	damaged: "It was given before this device joined again, or its stored terms were altered. New requests ask you first, unless you give it again below.",
 };
 
 export function renderStandingConsent() {
 	if (state.status.is_revoked) return null;
-	const grants = state.standing.filter((grant) => isInForce(grant) || grant.running.length);
+	const grants = state.standing.filter((grant) => isInForce(grant) || grant.state === "resting" || grant.running.length);
 	const peers = state.peers.filter((peer) => peer.state !== "revoked" && peer.id !== state.status.peer);
 	if (!form?.open) form = peers.length > 0 && state.datasets.length > 0 ? renderForm(peers) : null;
 	if (!grants.length && !form) return null;
@@ -91,7 +92,7 @@ export function renderStandingConsent() {
 
 function renderGrant(grant) {
 	const revoke = (label, leave) => actionButton(label, "Revoked.", () => post(`/standing-grants/${grant.id}/revoke`, { leave }), PLAIN);
-	const isActive = grant.state === "active";
+	const isActive = ["active", "resting"].includes(grant.state);
 	const description = h(
 		"div",
 		{},
@@ -121,7 +122,8 @@ function renderForm(peers) {
 	hasNoEnd.onchange = () => (until.disabled = hasNoEnd.checked);
 	const review = h("div");
 	function showColumns() {
-		const { name: datasetName, columns: names } = state.datasets.find(({ id }) => id === dataset.value);
+		const { name: datasetName, columns: all, withheld } = state.datasets.find(({ id }) => id === dataset.value);
+		const names = all.filter((name) => !withheld.includes(name));
 		topics.checked = false;
 		topicsField.hidden = !state.status.feeds?.some((feed) => feed.kind === "mqtt" && feed.dataset === datasetName);
 		const ticks = names.map((name) => h("label", { class: "tick" }, h("input", { type: "checkbox", value: name, checked: true }), name));

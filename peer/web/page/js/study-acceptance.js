@@ -12,6 +12,7 @@ import { offerStandingConsent } from "./standing-consent.js";
 import { findDatasetOf, state } from "./state.js";
 import { getCellOverrides } from "./study-terms.js";
 import { createUnconfirmedUnit, createUnitQuestions, describeUnitQuestions } from "./unit-questions.js";
+import { getShared, renderShareChoices } from "./withheld-columns.js";
 
 /** Notes on the accepted file by study, which must outlive the form. */
 export const acceptanceNotes = new Map();
@@ -50,7 +51,7 @@ function createSpellingCheck(study, path, units, unconfirmed, doubts) {
 	let shownNotes = [];
 	let latest = 0;
 
-	function show({ unmatched, notes, rows }) {
+	function show({ unmatched, notes, rows, withheld }) {
 		const earlier = selects;
 		selects = new Map();
 		const fields = unmatched.map(({ column, value, rows: count, choices }, index) => {
@@ -59,7 +60,7 @@ function createSpellingCheck(study, path, units, unconfirmed, doubts) {
 			selects.set(key, createSelect(`spelling-${index}`, options, earlier.get(key)?.value));
 			return renderField(`${column} “${value}” (${pluralize(count, "row")}) is`, selects.get(key));
 		});
-		element.replaceChildren(h("p", { class: "soft" }, `${pluralize(rows, "row")} would be used.`), ...renderParagraphs(notes, "soft"));
+		element.replaceChildren(h("p", { class: "soft" }, `${pluralize(rows, "row")} would be used.`), ...renderParagraphs(notes, "soft"), ...renderShareChoices(study.id, withheld));
 		if (fields.length > 0) {
 			const advice = `Your file has values that ${study.analyst} does not use. If they are other spellings, say what they mean.`;
 			element.append(h("p", { class: "trouble" }, advice), ...fields);
@@ -71,7 +72,7 @@ function createSpellingCheck(study, path, units, unconfirmed, doubts) {
 
 	async function update(request) {
 		const number = ++latest;
-		const result = await post(`${path}/check`, request);
+		const result = await post(`${path}/check`, { ...request, share: getShared(study.id) });
 		if (number !== latest) return false;
 		const hasNewUnits = unconfirmed.show(result.unconfirmed_units);
 		const hasNewDoubts = doubts.show(result.doubts);
@@ -129,7 +130,7 @@ export function renderAcceptForm(study, path) {
 		const { source, map } = readFileChoices();
 		// The analyst's spellings can arrive after the invitation, and a note can say what accepting would approve.
 		if (await spellings.update({ source, map })) throw new Error("Read what was found in your file above, then accept again.");
-		const body = { source, map: { ...map, ...spellings.read() }, optional: optional.checked };
+		const body = { source, map: { ...map, ...spellings.read() }, share: getShared(study.id), optional: optional.checked };
 		if (review.checked !== study.is_reviewed) body.review = review.checked;
 		const { notes } = await post(`${path}/accept`, body);
 		acceptanceNotes.set(study.id, notes);

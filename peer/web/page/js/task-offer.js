@@ -16,6 +16,7 @@ import { getRequestRecipients } from "./recipients.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderTaskTitle, renderShortForm } from "./request-card.js";
 import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
 import { refresh, state } from "./state.js";
+import { getShared, omitColumns, renderShareChoices } from "./withheld-columns.js";
 import { formatAgo, formatList, formatMoment, pluralize } from "./format.js";
 
 // Previews by task, or the whole prompt while it loads or columns are being mapped, so that re-rendering does not shift the page.
@@ -44,7 +45,7 @@ export function renderOffer(card) {
 		return h("p", { role: "status" }, "Looking at your rows …");
 	}
 	const sources = state.datasets.map(({ source }) => source),
-		key = JSON.stringify([card.id, getDataset(card)?.id, sources, state.data?.rows, state.treeLimits, card.epsilon && state.budgets]),
+		key = JSON.stringify([card.id, getDataset(card)?.id, getDataset(card)?.withheld, getShared(card.original_id), sources, state.data?.rows, state.treeLimits, card.epsilon && state.budgets]),
 		cached = previewCache.get(key);
 	if (cached instanceof Element) return cached;
 	const box = renderRequestCard();
@@ -93,7 +94,7 @@ function renderMediaOffer(card) {
 
 /** Load the preview. If this device has values to add to the card, the preview shows the extended task and holds the `proposal`. */
 async function loadPreview(card, choices) {
-	const params = { ...choices, source: getDataset(card)?.source };
+	const params = { ...choices, source: getDataset(card)?.source, share: getShared(card.original_id) };
 	const current = await preview(card.id, params);
 	if (!card.accepts_proposals || current.missing.length) return current;
 	// A failed comparison is ignored, because the preview reports the error.
@@ -109,12 +110,12 @@ async function loadPreview(card, choices) {
 	// A file that fits only with its rare labels is shown as it would be read with them.
 	const named = current.error && !found.preview && (await post(`/tasks/${card.id}/compare`, { ...params, classes: Object.keys(rare), with_preview: true }).catch(() => null));
 	const shown = found.preview ?? named?.preview ?? current;
-	return { ...shown, carried: current.carried, unmatched, refusal, proposal: { classes, categories, rare, named: new Set(), target: card.target, isWanted } };
+	return { ...shown, carried: current.carried, withheld: current.withheld, unmatched, refusal, proposal: { classes, categories, rare, named: new Set(), target: card.target, isWanted } };
 }
 
 /** Accept the task with the values that the owner has ticked. */
 async function allow(card, { proposal, useBest, missing }, map) {
-	const fields = { ...acceptanceFields.get(card.original_id), source: getDataset(card).source, map, terms: getRequestRecipients(card).getTerms() };
+	const fields = { ...acceptanceFields.get(card.original_id), source: getDataset(card).source, map, share: getShared(card.original_id), terms: getRequestRecipients(card).getTerms() };
 	const unanswered = missing.find((name) => !map[name]);
 	if (unanswered) throw new Error(`Choose your column under “${unanswered} is”.`);
 	checkCluster(card.cluster_names, fields);
@@ -184,8 +185,8 @@ function renderOfferBody(card, result) {
 		result.isReading ? h("p", {}, "Looking at your rows …") : renderRows(card, result, map),
 		result.forecast && renderForecast(result.forecast),
 	);
-	const form = nameOwnColumns(card.form, result.map);
-	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderParagraphs(result.carried ?? []), renderStandingExcess(card.id));
+	const form = nameOwnColumns(card.form, omitColumns(result.map, result.withheld));
+	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderParagraphs(result.carried ?? []), renderShareChoices(card.original_id, result.withheld), renderStandingExcess(card.id));
 	return [
 		renderTaskTitle(card),
 		h("div", { class: "halves-wide" }, terms, rows),

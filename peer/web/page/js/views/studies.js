@@ -13,6 +13,7 @@ import { renderRemainingConsent, renderStandingOffer } from "../standing-consent
 import { findMappingOf, getApprovals, needsOwner, state } from "../state.js";
 import { renderAction } from "../waits.js";
 import { getStudyDataset, renderAcceptanceNotes, renderAcceptForm } from "../study-acceptance.js";
+import { getShared, listWithheld, omitColumns } from "../withheld-columns.js";
 import { createQuestionLog, renderTable } from "../study-log.js";
 import { renderPlanForm, renderPlanProgress, renderReportLinks } from "../study-plan-run.js";
 import { createQuestionForm, mayOmitDevices } from "../study-question-form.js";
@@ -23,7 +24,7 @@ import { isApprovalOpen, renderApproval, renderOptionalApproval } from "../task-
 function findColumnMapping(study) {
 	const dataset = getStudyDataset(study);
 	const remembered = Object.entries(dataset?.map ?? {}).filter(([name]) => !dataset.columns.includes(name));
-	return findMappingOf(study.id) ?? Object.fromEntries(remembered);
+	return findMappingOf(study.id) ?? omitColumns(Object.fromEntries(remembered), listWithheld(study.id, study.form.columns, dataset));
 }
 
 const DECISIONS = { offered: "has not accepted", accepted: "accepted", optional: "accepted as optional", left: "declined or left" };
@@ -119,7 +120,7 @@ function createStudyPage(path, update) {
 		const isAsked = isUnderReview || isInvited || Boolean(approval);
 		const mayAsk = study.is_analyst && study.state === "running";
 		const hasAnswers = questions.some((question) => question.state === "answered");
-		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length, state.standing.map((grant) => grant.state), findColumnMapping(study)];
+		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length, state.standing.map((grant) => grant.state), findColumnMapping(study), getShared(study.id)];
 		head.show([summarize(study), study.why, study.devices, isUnderReview, hasAnswers, approval, state.optionalApprovals, isApprovalOpen(study.id), renderAcceptanceNotes(study).length], () => [
 			h("h1", {}, study.name),
 			study.about && h("p", {}, study.about),
