@@ -52,6 +52,10 @@ ENTRIES: Final = (
     HomeEntry(
         "decisions.json", "the last decision under each name of a task or study", is_moved=True
     ),
+    HomeEntry("withheld-columns.json", "the columns that this device withholds", is_moved=True),
+    HomeEntry(
+        "pending-join.json", "a request to join that waits for its confirmation", is_moved=False
+    ),
     HomeEntry("dismissed.json", "dismissed doubts about data", is_moved=True),
     HomeEntry("threshold-classes.json", "the inferred classes of thresholds", is_moved=True),
     HomeEntry("auto-tasks.json", "the tasks that serve auto by default", is_moved=True),
@@ -121,7 +125,7 @@ ENTRIES: Final = (
     HomeEntry("page.json", "the sessions of the web page", is_moved=False),
     HomeEntry("phones.*", "the sessions of phones, and their TLS key", is_moved=False),
     HomeEntry("state.lock*", "the lock of the database", is_moved=False),
-    HomeEntry("datasets.lock*", "the lock of `datasets.json`", is_moved=False),
+    HomeEntry("datasets.lock*", "the lock under which settings change", is_moved=False),
     HomeEntry("daemon.log*", "the log of a background daemon", is_moved=False),
     HomeEntry("service.xml", "the definition of the Windows service", is_moved=False),
     HomeEntry("updates", "software updates, in a container", is_moved=False),

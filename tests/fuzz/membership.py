@@ -16,7 +16,7 @@ from protocol.membership.identity import (
     key_from_seed,
     raw_public_key,
 )
-from protocol.membership.joining import JoinRefused
+from protocol.membership.joining import GUEST_WAIT_S, JoinRefused
 from protocol.membership.membership_messages import SETTLED_REVOCATIONS, InviterGrant
 from protocol.membership.recovery import refound_network
 from protocol.membership.revocations import revoke
@@ -88,6 +88,39 @@ def fuzz_membership(data: bytes) -> None:
         assert not any(isinstance(answer, InviterGrant) for answer in answers)
         assert membership.identity.may_invite == could_invite
         assert not membership.is_barred(MEMBER.peer)
+
+
+def fuzz_guests(data: bytes) -> None:
+    """Check that a joiner gets a certificate only after the owner has confirmed its own key."""
+    provider = InputProvider(data, [])
+    membership = Membership(FOUNDER, "target", Saved())
+    membership.open_invite(TOKEN, NOW + 60, may_invite=False, is_compared=True, devices=2)
+    now = NOW
+    confirmed = set()
+    while provider:
+        joiner = provider.choose([MEMBER, REVOKED, STRANGER])
+        action = provider.choose(["join", "join", "confirm", "turn away", "wait"])
+        if action == "wait":
+            now += provider.choose([1, 61, GUEST_WAIT_S])
+            membership.expire_invites(now)
+        elif action == "join":
+            joined = request_admission(membership, joiner, provider.choose([TOKEN, bytes(16)]), now)
+            assert joined is None or joiner.peer in confirmed
+        elif joiner.peer in membership.guests and action == "confirm":
+            membership.confirm_member(joiner.peer)
+            confirmed.add(joiner.peer)
+        elif joiner.peer in membership.guests:
+            membership.turn_away(joiner.peer, now)
+        assert membership.certificates.keys() - {FOUNDER.peer} <= confirmed
+        assert len(membership.guests.keys() | confirmed) <= 2
+
+
+def request_admission(membership, joiner, token, now):
+    proof = joiner.key.sign(b"chinwag/1 join\0" + token + membership.identity.peer)
+    try:
+        return membership.admit(Join(token, "joiner", raw_public_key(joiner.key), proof), now)[0]
+    except JoinRefused:
+        return None
 
 
 def request_readmission(provider, membership):

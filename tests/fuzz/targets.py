@@ -54,7 +54,7 @@ from .forwarding import fuzz_forwarding
 from .group_runs import fuzz_group_runs
 from .input_provider import InputProvider
 from .ledger import fuzz_release_rule
-from .membership import fuzz_membership
+from .membership import fuzz_guests, fuzz_membership
 from .node import fuzz_node, kit
 from .releases import fuzz_releases
 from .secagg import fuzz_secagg
@@ -405,5 +405,6 @@ TARGETS: dict[str, Callable[[bytes], None]] = {
     "forwarding": fuzz_forwarding,
     "groups": fuzz_group_runs,
     "membership": fuzz_membership,
+    "guests": fuzz_guests,
 }
 """Fuzz targets by name. Each corpus file is named after its target."""

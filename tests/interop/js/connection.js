@@ -20,6 +20,7 @@ export const CLOSE_CODES = {
   INVITE_REFUSED: 12,
   SHUTDOWN: 13,
   INTERNAL: 14,
+  UNCONFIRMED: 15,
 };
 
 const VERSION = 1;

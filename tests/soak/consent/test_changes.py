@@ -17,6 +17,7 @@ from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.custom_models.training_coordinator import CustomModels
 from peer.core.events import TaskId
+from peer.core.status import StatusReporter
 from peer.relay.published_tasks import PublishedTask
 from peer.terminal.output import CommandOutput
 from peer.text.errors import Exit
@@ -233,10 +234,10 @@ def test_withholding_from_a_dataset_names_the_work_that_goes_on(sites):
     create(sites, "risk")
     sites.owner.type("task", "accept", "risk", "--yes")
     words = ("data", "add", "owner-0", "--map", "lab=NA")
-    advice = re.search(r"(data map risk .*)", sites.owner.type(*words))[1]
+    advice = re.search(r"(task accept risk .*)", sites.owner.type(*words))[1]
     sites.owner.type(*shlex.split(advice), "--yes")
     assert sites.owner.control.post("/tasks/risk/mapping")["map"] == {"lab": "NA"}
-    assert "data map risk" not in sites.owner.type(*words)
+    assert "still reads" not in sites.owner.type(*words)
 
 
 def test_forecast_of_a_withheld_column_is_refused_before_its_card_is_sent(sites):
@@ -257,7 +258,10 @@ def test_data_map_shares_a_withheld_column_only_if_it_names_it(sites):
     sites.owner.control.post("/tasks/risk/accept", {"map": {}})
     assert sites.owner.control.post("/tasks/risk/mapping")["map"] == {"lab": "NA"}
     sites.owner.type("data", "map", "risk", "lab=", "--yes")
-    assert sites.owner.control.post("/tasks/risk/mapping")["map"] == {}
+    sites.owner.control.post("/tasks/risk/accept", {"map": {"lab": "lab"}})
+    assert sites.owner.control.post("/tasks/risk/mapping")["map"] == {"lab": "NA"}
+    sites.owner.type("data", "map", "risk", "lab=lab", "--yes")
+    assert sites.owner.control.post("/tasks/risk/mapping")["map"].get("lab") != "NA"
 
 
 @pytest.mark.parametrize(
@@ -681,3 +685,30 @@ def test_revision_of_a_revision_that_waits_for_the_owner_waits_too(sites):
         sites.author.type("task", "revise", "risk", f"--about=purpose {number}", "--yes")
         sites.network.run(SETTLE_S)
         assert list_decisions(sites.owner) == ["offered"]
+
+
+def test_fault_in_one_description_leaves_the_other_tasks_in_the_status(sites):
+    create(sites, "risk")
+    create(sites, "slim")
+    describe = StatusReporter._describe_task
+
+    def fail_for_risk(reporter, participation, *arguments):
+        if participation.task.name == "risk":
+            raise KeyError("planted")
+        return describe(reporter, participation, *arguments)
+
+    with mock.patch.object(StatusReporter, "_describe_task", fail_for_risk):
+        output = sites.owner.type("status")
+        states = {task["name"]: task["state"] for task in sites.owner.read("status")["tasks"]}
+    assert "cannot be described" in output
+    assert states == {"risk": "failed", "slim": "offered"}
+
+
+def test_task_is_created_after_its_namesakes_grant_has_expired(sites):
+    create(sites, "risk")
+    sites.author.type("grant", "risk", "--until", "2020-01-01")
+    sites.author.type("task", "close", "risk", "--yes")
+    words = [*REQUESTS["risk"][0].split(), "--yes"]
+    assert "--no-terms" in sites.author.type(*words, code=Exit.REFUSED)
+    sites.author.type(*words, "--no-terms")
+    assert sites.author.read("grants")["grants"][-1]["until"] is None

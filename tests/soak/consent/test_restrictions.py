@@ -156,6 +156,7 @@ def test_stored_work_gives_its_restrictions_to_the_dataset_and_the_name(sites):
     sites.owner.type("leave", "risk")
     home = sites.owner.home.path
     (home / "decisions.json").unlink()
+    (home / "withheld-columns.json").unlink()
     datasets = json.loads((home / "datasets.json").read_text())
     for dataset in datasets:
         del dataset["withheld"], dataset["has_collected_withheld"]
@@ -216,14 +217,14 @@ def test_last_decision_tells_whether_standing_consent_accepts_a_namesake(sites, 
 
 
 @pytest.mark.parametrize("option", ["--review", "--no-review"])
-def test_standing_consent_leaves_the_namesake_of_a_reviewed_study_to_the_owner(sites, option):
+def test_standing_consent_keeps_the_review_of_a_namesake(sites, option):
     allow(sites, "--exact-answers")
     create(sites, "cohort")
     sites.owner.type("study", "accept", "cohort", option, "--yes")
     recreate(sites, "cohort")
     studies = sites.owner.read("study", "list")["studies"]
-    [decision] = [each["decision"] for each in studies if each["state"] != "closed"]
-    assert decision == ("offered" if option == "--review" else "accepted")
+    [study] = [each for each in studies if each["state"] != "closed"]
+    assert (study["decision"], study["is_reviewed"]) == ("accepted", option == "--review")
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
@@ -297,6 +298,24 @@ def test_accept_refuses_a_namesake_that_discloses_more(sites, first, second, is_
         with pytest.raises(ValueError, match="discloses more"):
             submit_frame(sites.owner, frame, may_accept=True)
     assert (find_open(sites.owner, "risk")["decision"] == "accepted") == is_accepted
+
+
+def test_notebook_joins_a_wider_namesake_after_the_printed_command(sites):
+    words = ["task", "new", "risk", "--target", "death", "--yes"]
+    sites.author.type(*words, "--drop=lab")
+    sites.network.run(SETTLE_S)
+    frame = pd.read_csv(locate(sites, "third-0.csv"))
+    submit_frame(sites.owner, frame.drop(columns="lab"), may_accept=True)
+    sites.author.type("task", "close", "risk", "--yes")
+    sites.author.type(*words)
+    sites.network.run(SETTLE_S)
+    with pytest.raises(ValueError, match="discloses more") as caught:
+        submit_frame(sites.owner, frame, may_accept=True)
+    advice = re.search(r"task accept \S+ --without-rows", str(caught.value))[0]
+    sites.owner.type(*advice.split(), "--yes")
+    assert find_open(sites.owner, "risk")["decision"] == "offered"
+    submit_frame(sites.owner, frame, may_accept=True)
+    assert find_open(sites.owner, "risk")["decision"] == "accepted"
 
 
 @pytest.mark.parametrize("dataset", ["owner-0", "other"])

@@ -5,11 +5,13 @@ loopback.
 from __future__ import annotations
 
 import asyncio
+import socket
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from peer.daemon.network_changes import POLL_S
 from peer.home.store import read_saved
 from peer.operations.commands import resolve_peer
 from peer.text.errors import ControlError
@@ -70,12 +72,10 @@ def test_new_member_receives_nothing_until_confirmed(tmp_path: Path) -> None:
                 "laptop",
                 joined["words"],
             )
-            [shown] = (
-                await until(
-                    pi, lambda found: any(p["state"] == "live" for p in found["peers"]), "/peers"
-                )
-            )["peers"]
-            assert (shown["is_waiting"], shown["why"]) == (True, None)
+            assert (joined["is_waiting"], joined["network"]) == (True, None)
+            await asyncio.sleep(2 * POLL_S)
+            assert (await get(pi, "/peers"))["peers"] == []
+            assert (await get(laptop))["network"] == OTHER.network.hex()
             assert (await get(laptop, "/tasks"))["tasks"] == []
             assert await post(pi, "/pending/laptop", {"yes": True}) == {"peer": joined["peer"]}
             assert (await get(pi, "/pending"))["pending"] == []
@@ -91,28 +91,33 @@ def test_new_member_receives_nothing_until_confirmed(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_pending_member_survives_restart_and_is_revoked_on_mismatch(tmp_path: Path) -> None:
-    here = make_home(tmp_path / "pi", ONE)
+@pytest.mark.parametrize("is_same", [True, False])
+def test_both_devices_keep_the_words_across_a_restart(tmp_path: Path, is_same: bool) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+    here = make_home(tmp_path / "pi", ONE, port=port)
+    there = make_home(tmp_path / "laptop", OTHER)
 
     async def run_scenario() -> None:
-        async with running(make_home(tmp_path / "laptop", OTHER)) as laptop:
-            async with running(here) as pi:
-                joined = await post(
-                    laptop,
-                    "/join",
-                    {"link": (await post(pi, "/invites", {"confirm": True}))["link"]},
-                )
-            async with running(here) as pi:
-                assert [guest["words"] for guest in (await get(pi, "/pending"))["pending"]] == [
-                    joined["words"]
-                ]
-                await post(pi, f"/pending/{joined['peer']}", {"yes": False})
-                assert (await get(pi, "/pending"))["pending"] == []
-                assert [peer["state"] for peer in (await get(pi, "/peers"))["peers"]] == ["revoked"]
-                assert (
-                    "is waiting"
-                    in (await expect_error(post(pi, "/pending/laptop", {"yes": True}))).sentence
-                )
+        async with running(here) as pi, running(there) as laptop:
+            invited = await post(pi, "/invites", {"confirm": True})
+            joined = await post(laptop, "/join", {"link": invited["link"]})
+        async with running(here) as pi, running(there) as laptop:
+            [guest] = (await get(pi, "/pending"))["pending"]
+            assert guest["words"] == (await get(laptop))["joining"]["words"] == joined["words"]
+            await post(pi, f"/pending/{joined['peer']}", {"yes": is_same})
+            assert (await get(pi, "/pending"))["pending"] == []
+            if is_same:
+                await until(pi, lambda found: found["live_peers"] == 1)
+                assert not (await get(laptop)).get("joining")
+                return
+            status = await until(laptop, lambda found: bool(found["joining"]["refusal"]))
+            assert status["network"] == OTHER.network.hex()
+            assert (await get(pi, "/peers"))["peers"] == []
+            error = await expect_error(post(pi, "/pending/laptop", {"yes": True}))
+            assert "is waiting" in error.sentence
+            await post(laptop, "/join/cancel")
+            assert not (await get(laptop)).get("joining")
 
     asyncio.run(run_scenario())
 
