@@ -18,7 +18,7 @@ from peer.client.frameworks.interface import (
 )
 from peer.client.frameworks.selection import select_framework
 from peer.client.frozen_checksums import compare_columns, list_other_values, split_checksums
-from peer.client.frozen_values import compute_checksum, compute_fingerprints
+from peer.client.frozen_values import compute_checksum, compute_fingerprints, read_rounded
 from peer.client.tensor_treatments import SHARED, choose_treatment
 from peer.text.formatting import format_list
 
@@ -109,6 +109,10 @@ def _check_remainder(
     if theirs.frozen and not any(tensor.is_half_precision for tensor in frozen.values()):
         ours = {name: compute_checksum(framework.read(tensor)) for name, tensor in frozen.items()}
         different += list_other_values(ours, theirs.frozen)
+        if different:  # The author may have trained with this backbone in bfloat16.
+            for name in different:
+                ours[name] = compute_checksum(read_rounded(framework, frozen[name]))
+            different = list_other_values(ours, theirs.frozen)
     for kinds, texts in (
         (("integers",), theirs.buffers),
         (("constant", "derived"), theirs.constants),

@@ -91,6 +91,10 @@ class ActivityHandler(ABC):
     def leave(self, reference: str, *, erase: bool, at_once: bool, is_sure: bool) -> None:
         """Withdraw this device, and print what becomes of its earlier contributions."""
 
+    def permit(self, *, is_sure: bool) -> None:
+        """Ask the owner for consent, and let `chinwag.accept` give the rows later."""
+        raise click.UsageError("--without-rows needs a task with a built-in model.")
+
     def require_transferable(self) -> None:
         """Raise ControlError, with the way to replace the activity, if no member can take it over
         from a lost author.
@@ -147,6 +151,12 @@ class TaskHandler(ActivityHandler):
 
         self._check_acceptable()
         accept_built_in(self._out, self._control, self._card, chosen)
+
+    def permit(self, *, is_sure: bool) -> None:
+        from .tasks.accept import consent_without_rows
+
+        self._check_acceptable()
+        consent_without_rows(self._out, self._control, self._card, is_sure=is_sure)
 
     def leave(self, reference: str, *, erase: bool, at_once: bool, is_sure: bool) -> None:
         tasks = [
@@ -215,6 +225,8 @@ class CustomHandler(TaskHandler):
 
         self._check_acceptable()
         accept_custom(self._out, self._control, self._card, chosen)
+
+    permit = ActivityHandler.permit
 
     def _confirm_waiver(self, is_sure: bool) -> None:
         """Ask nothing, because the release rule does not govern custom models."""

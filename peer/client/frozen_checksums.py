@@ -1,10 +1,10 @@
 """Short checksums of a model's frozen tensors, with which a script can name those that differ from
 the author's.
 
-The card's digest of all frozen tensors decides whether a model fits. These checksums only explain a
-mismatch. Constant arrays and integer buffers follow them, each kind with a digest and checksums of
-its own, because a stored card may lack them. A further text covers the names of an estimator's
-columns, or of a Keras model's layers.
+The card's digest of all frozen tensors, or of their rounding to bfloat16, decides whether a model
+fits. These checksums only explain a mismatch. Constant arrays and integer buffers follow them, each
+kind with a digest and checksums of its own, because a stored card may lack them. A further text
+covers the names of an estimator's columns, or of a Keras model's layers.
 """
 
 from __future__ import annotations
@@ -36,6 +36,15 @@ CONSTANTS_PREFIX: Final = "constants "
 
 COLUMNS_PREFIX: Final = "columns "
 """The start of the text with the checksums of an estimator's sorted and ordered column names."""
+
+
+ROUNDED_PREFIX: Final = "rounded "
+"""The start of the text with the digest of the frozen tensors after rounding to bfloat16."""
+
+
+def encode_rounded_digest(digest: bytes, *, has_bfloat16: bool) -> str:
+    """Return the card's text for that digest, and for whether the author uses bfloat16 too."""
+    return f"{ROUNDED_PREFIX}{int(has_bfloat16)} {digest.hex()[:48]}"
 
 
 def encode_column_checksums(columns: Sequence[str]) -> list[str]:
@@ -94,7 +103,7 @@ def split_checksums(encoded: Sequence[str]) -> CardChecksums:
             current = sections.constants
         elif text.startswith(BUFFERS_PREFIX):
             current = sections.buffers
-        if not text.startswith(COLUMNS_PREFIX):
+        if not text.startswith((COLUMNS_PREFIX, ROUNDED_PREFIX)):
             current.append(text)
     return sections
 

@@ -36,6 +36,19 @@ def compute_checksum(values: Array) -> int:
     return zlib.crc32(np.ascontiguousarray(values, "<f4").data)
 
 
+def read_rounded(framework: Framework, tensor: ModelTensor) -> Array:
+    """Return a tensor's values. Those in float32 are rounded to bfloat16, with ties to even."""
+    values = framework.read(tensor)
+    if tensor.type_name != "float32":
+        return values
+    bits = np.ascontiguousarray(values, "<f4").view("<u4")
+    rounded = (bits >> 16) & 1
+    rounded += bits
+    rounded += 0x7FFF
+    rounded &= 0xFFFF0000
+    return rounded.view("<f4")
+
+
 def compute_fingerprints(
     framework: Framework, tensors: Mapping[str, ModelTensor], names: Iterable[str]
 ) -> dict[str, int]:

@@ -10,12 +10,13 @@ import hashlib
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 import numpy as np
 
 from protocol.custom_models.task_definition import CustomTask, SharedTensor
-from protocol.custom_models.tensor_groups import hash_grouped, is_grouped
+from protocol.custom_models.tensor_groups import fits_on_card, hash_grouped, is_grouped
 from protocol.wire import WireError
 
 from ..text.formatting import format_list
@@ -39,11 +40,12 @@ from .frozen_checksums import (
     describe_differences,
     encode_checksums,
     encode_column_checksums,
+    encode_rounded_digest,
     encode_section,
     has_same_values,
     split_checksums,
 )
-from .frozen_values import FrozenValues, compute_fingerprints
+from .frozen_values import FrozenValues, compute_fingerprints, read_rounded
 from .tensor_treatments import FLOAT_TYPES, SHARED, choose_treatment
 
 ROLES: Final = {"parameter": None, "buffer": "buffer", "counter": "buffer", "variance": "variance"}
@@ -51,7 +53,7 @@ ROLES: Final = {"parameter": None, "buffer": "buffer", "counter": "buffer", "var
 
 FROZEN_ADVICE: Final = (
     "Frozen parameters are never sent. Load the same pretrained weights and call {seed_function} before you build the model on every "
-    "device, or list them in local=[...]."
+    "device, or list them in local=[...]. One seed gives other numbers on a GPU, so build the model on the CPU and move it afterwards."
 )
 
 CONSTANT_ADVICE: Final = (
@@ -84,7 +86,7 @@ class ModelAdapter:
         """Choose the treatment of each array, and record the values of those that are verified."""
         self.framework = framework
         self.warnings: list[str] = []
-        arrays = {**tensors, **self._attributes}
+        arrays = {**tensors, **framework.rename_attributes(self._attributes)}
         # Tied weights have several names. The first one stands for all of them.
         first_names = {tensor.identity: name for name, tensor in reversed(arrays.items())}
         self.treatments: dict[str, Treatment] = {}
@@ -146,22 +148,55 @@ class ModelAdapter:
             if frozen.has_changed(tensors[name], is_thorough=True):
                 self._frozen[name] = FrozenValues(framework, tensors[name])
 
-    def hash_frozen(self) -> bytes:
+    def hash_frozen(self, *, is_rounded: bool = False) -> bytes:
         """Return a SHA-256 digest of the model's non-trainable parameters and class labels, used to
-        check that they match on all devices.
+        check that they match on all devices. `is_rounded` rounds them to bfloat16.
         """
+        read = partial(read_rounded, self.framework) if is_rounded else self.framework.read
         classes = getattr(self.framework.model, "classes_", ())
         hasher = hashlib.sha256(repr(np.asarray(classes).tolist()).encode())
         tensors = self.framework.list_tensors()
         for name in self._frozen:
             hasher.update(name.encode() + b"\0")
-            hasher.update(np.ascontiguousarray(self.framework.read(tensors[name]), "<f4").data)
+            hasher.update(np.ascontiguousarray(read(tensors[name]), "<f4").data)
         return hasher.digest()
+
+    def _has_frozen_type(self, type_name: str) -> bool:
+        tensors = self.framework.list_tensors()
+        return any(tensors[name].type_name == type_name for name in self._frozen)
+
+    def _hash_for_card(self, *, has_groups: bool, is_rounded: bool = False) -> bytes:
+        """Return a card's digest. With groups, it also covers the shared tensors' names."""
+        digest = self.hash_frozen(is_rounded=is_rounded)
+        return hash_grouped(self.shared, digest) if has_groups else digest
+
+    def _encode_rounded(self) -> list[str]:
+        """Return the text by which a device with bfloat16 recognizes these frozen parameters."""
+        if not self.framework.accepts_bfloat16 or not self._has_frozen_type("float32"):
+            return []
+        digest = self._hash_for_card(has_groups=not fits_on_card(self.shared), is_rounded=True)
+        return [encode_rounded_digest(digest, has_bfloat16=self._has_frozen_type("bfloat16"))]
+
+    def _has_digest_of(self, task: CustomTask) -> bool:
+        """Return True if the frozen parameters equal the author's, or would if either side had not
+        rounded them to bfloat16.
+        """
+        has_groups = is_grouped(task.tensors)
+        if self._hash_for_card(has_groups=has_groups) == task.frozen:
+            return True
+        if not self.framework.accepts_bfloat16:
+            return False
+        digest = self._hash_for_card(has_groups=has_groups, is_rounded=True)
+        texts = [encode_rounded_digest(digest, has_bfloat16=True)]
+        if self._has_frozen_type("bfloat16"):
+            texts.append(encode_rounded_digest(digest, has_bfloat16=False))
+        return digest == task.frozen or any(text in task.frozen_checksums for text in texts)
 
     def encode_checksums(self) -> list[str]:
         """Return the texts with which a card describes the parts that are never sent."""
         return [
             *encode_column_checksums(self._labels),
+            *self._encode_rounded(),
             *encode_checksums(self._frozen_checksums),
             *encode_section(CONSTANTS_PREFIX, self._constant_checksums),
             *encode_section(BUFFERS_PREFIX, self.buffer_checksums),
@@ -230,7 +265,7 @@ class ModelAdapter:
             )
 
     def _check_groups(self, task: CustomTask) -> None:
-        if hash_grouped(self.shared, self.hash_frozen()) != task.frozen:
+        if not self._has_digest_of(task):
             self._check_frozen_checksums(task)
             raise ModelError(
                 f"The names or shapes of this model's tensors, or its frozen parameters, differ from those of the task {task.name!r}."
@@ -257,7 +292,7 @@ class ModelAdapter:
             )
 
     def _check_frozen(self, task: CustomTask) -> None:
-        if self.hash_frozen() == task.frozen:
+        if self._has_digest_of(task):
             return
         theirs = split_checksums(task.frozen_checksums).frozen
         if not self.framework.has_authors_names and has_same_values(self._frozen_checksums, theirs):
@@ -466,7 +501,10 @@ def _match_local(
     for pattern in patterns:
         covered = [tensors[name] for name in framework.match_names(pattern, tensors)]
         for name, attribute in attributes.items():
-            if any(matches_pattern(each, pattern) for each in (name, *attribute.layers)):
+            if any(
+                matches_pattern(each, pattern)
+                for each in (name, attribute.place or name, *attribute.layers)
+            ):
                 covered.append(attribute)
         if not covered:
             raise ModelError(

@@ -33,3 +33,10 @@ def name_own_columns(form: ShortForm, mapping: Mapping[str, str]) -> ShortForm:
     fields["targets"] = label_columns(form.targets, mapping)
     renamed: ShortForm = view_response(fields)
     return renamed
+
+
+def list_named_columns(typed: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the columns that the owner has mapped with --map, which shares them even if they are
+    withheld. An answer to a prompt about a guessed name does not.
+    """
+    return tuple(name for name, local in typed.items() if local not in ("", ABSENT))

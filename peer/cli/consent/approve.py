@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from ...client import routes
-from ...client.own_columns import name_own_columns
 from ...client.responses import unwrap_response
 from ...client.task_lookup import find_task, match_entries
 from ...local_api.api_client import READ_TIMEOUT_S, Control
@@ -234,6 +233,8 @@ def _format_approval(
     out: CommandOutput, request: OpenApproval, is_per_site: bool, is_requested: bool
 ) -> list[str]:
     """Format what the owner is about to approve."""
+    from ...client.own_columns import name_own_columns
+
     if not request.form:  # The daemon is older than this command.
         return _summarize_request(out, request)
     form = request.per_site_form if is_per_site else request.form

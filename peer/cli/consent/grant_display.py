@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from ...client.own_columns import label_columns
 from ...terminal.output import CommandOutput, UserText, format_time
 
 if TYPE_CHECKING:
@@ -22,6 +21,8 @@ def format_study_grant(
     """Format the owner's consent to a study. Without the short `form`, the disclosures are given in
     full.
     """
+    from ...client.own_columns import label_columns
+
     columns = label_columns([column.name for column in study.columns], mapping)
     fields = {"for": study.about or "(no description)", "reads": ", ".join(columns)}
     fields |= describe_disclosure(" ".join(study.disclosure), form)

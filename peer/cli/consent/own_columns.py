@@ -7,18 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from ...client import routes
 from ...local_api.api_client import READ_TIMEOUT_S, Control
-from ...tabular.mapping.column_names import ABSENT
 from ...text.errors import ControlError
 
 if TYPE_CHECKING:
     from ...web.routes.datasets import ColumnMapping
-
-
-def list_named_columns(typed: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the columns that the owner has mapped with --map, which shares them even if they are
-    withheld. An answer to a prompt about a guessed name does not.
-    """
-    return tuple(name for name, local in typed.items() if local not in ("", ABSENT))
 
 
 def fetch_task_plan(

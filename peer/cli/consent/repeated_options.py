@@ -53,6 +53,7 @@ _MEASURE_OPTIONS: Final = ("--unit", "--readings")
 
 _ACCEPT_FLAGS: Final = (
     "--propose",
+    "--without-rows",
     "--at-once",
     "--share-rare-columns",
     "--no-share-rare-columns",

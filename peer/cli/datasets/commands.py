@@ -171,9 +171,10 @@ def map_columns(
 
     A task that is only offered is joined, on the terms given as in `chinwag task accept`.
     """
+    from ...client.own_columns import list_named_columns
     from ...client.proposals import ProposalQuery, find_proposal, select_proposed
     from ..consent.grants import print_terms
-    from ..consent.own_columns import fetch_task_plan, list_named_columns
+    from ..consent.own_columns import fetch_task_plan
     from ..tasks.accept import format_proposal
     from ..tasks.display import format_consent_request
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ...client import routes
-from ...client.own_columns import name_own_columns
+from ...client.own_columns import list_named_columns, name_own_columns
 from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control
 from ...tabular.mapping.column_names import ABSENT
@@ -21,7 +21,6 @@ from ...terminal.short_form import format_request
 from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ...text.unmatched_labels import format_unmatched
-from ..consent.own_columns import list_named_columns
 from ..consent.repeated_options import repeat_typed_options
 from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
 from ..datasets.doubts import ask_about_doubts, send_with_answers

@@ -25,7 +25,7 @@ from ...terminal.output import CommandOutput
 from ...text.errors import ControlError, Exit
 from ...text.formatting import escape_unprintable
 from ..consent.approve import offer_approval
-from ..consent.own_columns import fetch_task_plan, list_named_columns
+from ..consent.own_columns import fetch_task_plan
 from ..consent.standing_consent import offer_standing_consent
 from ..datasets.options import (
     accept_task,
@@ -41,7 +41,6 @@ from .display import describe_at_once, format_acceptance, format_consent_request
 from .local_choices import add_local_choices
 
 if TYPE_CHECKING:
-    from ...core.tasks.activity import Activity
     from ...schemas.responses import Task
     from ...schemas.responses.tasks import ProposedValues
     from .option_records import AcceptOptions
@@ -56,6 +55,7 @@ def accept_built_in(
     """Show the terms of a task with a built-in model, ask the owner for consent, and join the task
     with local data.
     """
+    from ...client.own_columns import list_named_columns
     from ...learning.embeddings import parse_embedding
 
     media = None
@@ -121,14 +121,13 @@ def accept_built_in(
 
 
 def consent_without_rows(
-    out: CommandOutput, control: Control, activity: Activity, *, is_sure: bool
+    out: CommandOutput, control: Control, card: Task, *, is_sure: bool
 ) -> None:
     """Show the form of a task, and let `chinwag.accept` join it if the owner agrees."""
     context = click.get_current_context()
     given = {name for name in context.params if is_given(name)}
-    if given - {"name", "without_rows", "is_sure"} or activity.kind != "task":
-        raise click.UsageError("--without-rows takes a task with a built-in model, and only --yes.")
-    card: Task = view_response(activity.description)
+    if given - {"name", "without_rows", "is_sure"}:
+        raise click.UsageError("--without-rows takes no other option than --yes.")
     mapping: Mapping[str, str] = {}
     with suppress(ControlError):  # `chinwag.accept` reports a withheld column that is needed.
         plan = fetch_task_plan(control, card.id, {}, {})

@@ -231,9 +231,7 @@ def accept(name: str, without_rows: bool, **values: Any) -> None:
     control = Control.of(out.home)
     activity = resolve_activity(out, control, name)
     if without_rows:
-        from .accept import consent_without_rows
-
-        consent_without_rows(out, control, activity, is_sure=chosen.is_sure)
+        create_handler(out, control, activity).permit(is_sure=chosen.is_sure)
         return
     names = []
     is_restricted = False

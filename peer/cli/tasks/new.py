@@ -21,7 +21,6 @@ from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_columns, format_request
 from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list, join_names
-from ..consent.own_columns import list_named_columns
 from ..consent.term_options import TermOptions
 from ..datasets.media_options import MEDIA_HEADING, encoder_option, text_option
 from ..datasets.options import (
@@ -124,6 +123,7 @@ def new(name: str, no_terms: bool, **values: Any) -> None:
 
 
 def _create_task(out: CommandOutput, name: str, chosen: NewOptions, *, keeps_terms: bool) -> None:
+    from ...client.own_columns import list_named_columns
     from ...tabular.io.table import read_table
     from ...worker.free_memory import release_free_memory
     from ..repeated_creation import record_creation
@@ -131,7 +131,6 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions, *, keeps_ter
     from .media import prepare_new_task
 
     control = Control.of(out.home)
-    inherited = _describe_inherited_terms(out, control, name) if keeps_terms else []
     source = require_source(out, select_sheet(out, chosen.source, chosen.sheet))
     media = prepare_new_task(out, source, chosen)
     if media.datasets:
@@ -163,6 +162,7 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions, *, keeps_ter
             "Dry run: nothing was created or sent.",
         )
         return
+    inherited = _describe_inherited_terms(out, control, name) if keeps_terms else []
     dataset = Path(source).name
     if is_agreed:
         form = format_reminder(control, summary, dataset)

@@ -107,6 +107,9 @@ class Framework(ABC):
     has_authors_names: bool = True
     """False if the frozen tensors have other names than in the card's digest."""
 
+    accepts_bfloat16: ClassVar[bool] = False
+    """True if a frozen tensor in float32 equals its rounding to bfloat16 on another device."""
+
     seed_function: ClassVar[str] = "the framework's seed function"
     labelled_parts: ClassVar[str] = "columns"
     trainable_setting: ClassVar[str] = "the types of its arrays"
@@ -152,7 +155,11 @@ class Framework(ABC):
     def check_optimizer(self) -> None:  # noqa: B027
         """Raise ModelError if the model's own optimizer cannot train in rounds."""
 
-    # Only Keras has several ways of naming one model's tensors.
+    # Keras and PyTorch have several ways of naming one model's tensors.
+
+    def rename_attributes(self, attributes: Mapping[str, ModelTensor]) -> dict[str, ModelTensor]:
+        """Return the attributes that the first view has listed, under the names of this one."""
+        return dict(attributes)
 
     def name_for_new_task(self, local: Identities) -> Framework:
         """Return the view of this model that a new card describes."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Mapping
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -19,9 +20,11 @@ from .interface import (
     classify_by_name,
     expand_sequences,
     is_class_weight,
+    matches_pattern,
 )
 from .keras_layers import list_layer_attributes
 from .torch_quantization import Quantization
+from .torch_wrappers import WrapperNames, is_parallel
 
 
 class TorchModule(Framework):
@@ -30,16 +33,26 @@ class TorchModule(Framework):
     A module may hold Keras layers. The variables of a `Normalization` layer describe private
     columns, and stay on the device. With `freezes_state`, they count as frozen, as in release 0.14.
     `stored_names` are the tensors of a card of release 0.15, which has checksums of the zero
-    points of quantization, and shares its ranges only if the model had observed some.
+    points of quantization, and shares its ranges only if the model had observed some. With
+    `names_wrappers`, a tensor's name includes its wrappers, as on a card of release 0.16.
     """
 
     seed_function = "torch.manual_seed"
     trainable_setting = "`requires_grad`"
+    accepts_bfloat16 = True
 
     def __init__(
-        self, model: Any, *, freezes_state: bool = False, stored_names: Collection[str] = ()
+        self,
+        model: Any,
+        *,
+        freezes_state: bool = False,
+        stored_names: Collection[str] = (),
+        names_wrappers: bool = False,
     ) -> None:
         super().__init__(model)
+        self._wrappers = WrapperNames(model)
+        self._names_wrappers = names_wrappers
+        self._freezes_state = freezes_state
         self._is_stored = bool(stored_names)
         has_ranges = any(name.endswith(".min_val") for name in stored_names)
         self._lacks_ranges = self._is_stored and not has_ranges
@@ -62,7 +75,9 @@ class TorchModule(Framework):
                 treatment = _classify(name, value, is_parameter=id(value) in parameters)
                 if id(value) in ignored:
                     treatment = "ignored"
-                tensors[name] = ModelTensor(value, "private" if id(value) in private else treatment)
+                if id(value) in private:
+                    treatment = "private"
+                tensors[self._rename(name)] = ModelTensor(value, treatment)
                 unlisted.pop(id(value), None)
         if any(parameter.requires_grad for parameter in unlisted.values()):
             raise ModelError(
@@ -70,6 +85,22 @@ class TorchModule(Framework):
                 "shared. Pass the module without the wrapper or hook that changes state_dict()."
             )
         return tensors
+
+    def _rename(self, name: str) -> str:
+        return name if self._names_wrappers else self._wrappers.remove(name)
+
+    def match_names(self, pattern: str, tensors: Mapping[str, ModelTensor]) -> list[str]:
+        wrapped = [name for name in self.model.state_dict() if matches_pattern(name, pattern)]
+        named = {self._rename(name) for name in wrapped}
+        return [name for name in tensors if name in named or matches_pattern(name, pattern)]
+
+    def translate(
+        self, names: Collection[str], tensors: Mapping[str, ModelTensor]
+    ) -> dict[str, str]:
+        return {name: name if name in tensors else self._rename(name) for name in names}
+
+    def rename_attributes(self, attributes: Mapping[str, ModelTensor]) -> dict[str, ModelTensor]:
+        return self.list_attributes() if self._names_wrappers else dict(attributes)
 
     def _find_loss_buffers(self) -> set[int]:
         """Return the ids of the losses' buffers. A class weight reveals this device's labels."""
@@ -104,7 +135,8 @@ class TorchModule(Framework):
         seen = {id(each) for each in [*layers, *self.model.state_dict(keep_vars=True).values()]}
         loss_buffers = self._find_loss_buffers()
         for prefix, module in self.model.named_modules():
-            if id(module) in seen:
+            # DistributedDataParallel has a list of its module's buffers.
+            if id(module) in seen or (is_parallel(module) and not self._names_wrappers):
                 continue
             held = expand_sequences(vars(module)) | dict(module.named_buffers(recurse=False))
             for key, value in held.items():
@@ -115,16 +147,27 @@ class TorchModule(Framework):
                 array = value if isinstance(value, np.ndarray) else read_tensor(value.clone())
                 is_own = id(value) in loss_buffers or hasattr(module, "_defaults")  # TorchMetrics
                 treatment = "ignored" if is_own else classify_attribute(key, array)
-                attributes[name] = ModelTensor(array, treatment, name)
+                attributes[self._rename(name)] = ModelTensor(array, treatment, name)
         return attributes
 
+    def name_for_new_task(self, local: Identities) -> Framework:
+        return TorchModule(self.model) if self._names_wrappers else self
+
     def list_variants(self, names: Collection[str], local: Identities) -> list[Framework]:
-        current = TorchModule(self.model)
-        if current._quantization.observers:
-            return [self, TorchModule(self.model, stored_names=names)]
-        if not current._normalizations:
-            return [self]
-        return [current, TorchModule(self.model, freezes_state=True)]
+        paths = [path for path, _ in self.model.named_modules()]
+        is_wrapped = any(self._wrappers.remove(f"{path}.") != f"{path}." for path in paths)
+        variants: list[Framework] = []
+        for names_wrappers in (False, True) if is_wrapped else (False,):
+            view = partial(TorchModule, self.model, names_wrappers=names_wrappers)
+            variants.append(view())
+            if self._quantization.observers:
+                variants.append(view(stored_names=names))
+            elif _list_normalizations(self.model):
+                variants.append(view(freezes_state=True))
+        # A new view would record the frozen values again, and read them all for that.
+        if not self._names_wrappers and not self._is_stored and not self._freezes_state:
+            variants[0] = self
+        return variants
 
 
 def _list_keras_layers(model: Any) -> list[Any]:
@@ -160,6 +203,11 @@ def _is_fixed_array(module: Any, key: str, value: Any) -> bool:
 def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
     if sys.modules["torch"].nn.parameter.is_lazy(tensor):
         return "lazy"
+    if hasattr(tensor, "device_mesh"):
+        raise ModelError(
+            f"The tensor {name!r} is sharded, as by fully_shard(), so no process holds all of it. "
+            "Pass a module that is not sharded, or one in DistributedDataParallel."
+        )
     if is_parameter and not tensor.requires_grad:
         return "frozen"
     if not is_parameter and is_class_weight(name, tensor):

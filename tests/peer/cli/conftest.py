@@ -68,6 +68,7 @@ def daemon(home: Path) -> Iterator[FakeDaemon]:
     fake.respond("GET /pending", {"pending": []})
     fake.respond("GET /approvals", {"approvals": []})
     fake.respond("POST /approvals", {"approvals": []})
+    fake.respond("POST /tasks/inherited", {"terms": [], "has_expired": False})
     fake.respond("GET /standing-grants", {"grants": []})
 
     class Handler(BaseHTTPRequestHandler):

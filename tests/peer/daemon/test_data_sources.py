@@ -148,6 +148,10 @@ def test_non_file_sources_never_change(tmp_path: Path) -> None:
     assert watch.poll(tables) == watch.poll(tables) == watch.poll({}) == watch.poll(tables) == []
 
 
+def save_table(sources, task, name, table, *, is_name_taken):
+    sources.save_table(task, name, sources.table(task, name), table, is_name_taken=is_name_taken)
+
+
 def make_sources(tmp_path: Path) -> DataSources:
     return DataSources(
         Home(tmp_path), Config(peer=PeerTable(name="pi"), rows=RowsTable(source="all.csv"))
@@ -163,7 +167,7 @@ def test_task_settings_are_saved_to_config(tmp_path: Path) -> None:
     table = rows.apply_overrides(
         rows.table(TASK, "pumps"), "pumps.csv", {"temp": "Temp_C"}, None, None
     )
-    rows.save_table(TASK, "pumps", table, is_name_taken=False)
+    save_table(rows, TASK, "pumps", table, is_name_taken=False)
     assert rows.table(TASK, "pumps") == table
     assert load_config(Home(tmp_path)).tasks == {
         "pumps": TaskTable(source="pumps.csv", map={"temp": "Temp_C"})
@@ -174,7 +178,7 @@ def test_task_settings_are_saved_to_config(tmp_path: Path) -> None:
 
 def test_external_config_edits_apply_and_are_preserved(tmp_path: Path) -> None:
     rows, home = make_sources(tmp_path), Home(tmp_path)
-    rows.save_table(TASK, "pumps", TaskTable(source="all.csv"), is_name_taken=False)
+    save_table(rows, TASK, "pumps", TaskTable(source="all.csv"), is_name_taken=False)
     config = load_config(home)
     new = TaskTable(source="new.csv")
     save_config(
@@ -187,7 +191,7 @@ def test_external_config_edits_apply_and_are_preserved(tmp_path: Path) -> None:
     )
     assert rows.table(TASK, "pumps") == rows.table(OTHER, "fans") == new
     assert rows.config.peer == config.peer, "what a daemon begins with counts when it is started"
-    rows.save_table(OTHER, "fans", TaskTable(holdout=0.5), is_name_taken=False)
+    save_table(rows, OTHER, "fans", TaskTable(holdout=0.5), is_name_taken=False)
     rows.rename("shed")
     kept = load_config(home)
     assert (kept.peer.port, kept.peer.name, kept.rows.source, kept.tasks["pumps"]) == (
@@ -202,8 +206,8 @@ def test_external_config_edits_apply_and_are_preserved(tmp_path: Path) -> None:
 
 def test_tasks_with_same_name_have_separate_settings(tmp_path: Path) -> None:
     rows = make_sources(tmp_path)
-    rows.save_table(TASK, "pumps", TaskTable(source="a.csv"), is_name_taken=False)
-    rows.save_table(OTHER, "pumps", TaskTable(source="b.csv"), is_name_taken=True)
+    save_table(rows, TASK, "pumps", TaskTable(source="a.csv"), is_name_taken=False)
+    save_table(rows, OTHER, "pumps", TaskTable(source="b.csv"), is_name_taken=True)
     assert rows.table(TASK, "pumps").source == "a.csv"
     assert rows.table(OTHER, "pumps").source == "b.csv"
 
@@ -227,7 +231,7 @@ def test_invalid_device_name_is_rejected(tmp_path: Path) -> None:
 
 
 def test_revision_reports_the_serving_settings_that_it_inherits(tmp_path: Path) -> None:
-    make_sources(tmp_path).save_table(TASK, "pumps", TaskTable(use="local"), is_name_taken=True)
+    save_table(make_sources(tmp_path), TASK, "pumps", TaskTable(use="local"), is_name_taken=True)
     sources = DataSources(Home(tmp_path), load_config(Home(tmp_path)), lambda task: [TASK])
     assert (
         sources.add_serving([{"id": OTHER.hex(), "name": "pumps"}])[0]["serving"]["use"] == "local"
@@ -236,7 +240,7 @@ def test_revision_reports_the_serving_settings_that_it_inherits(tmp_path: Path) 
 
 def test_forgotten_file_is_released_in_every_layout(tmp_path: Path) -> None:
     sources = make_sources(tmp_path)
-    sources.save_table(TASK, "pumps", TaskTable(source="all.csv#header=3"), is_name_taken=False)
+    save_table(sources, TASK, "pumps", TaskTable(source="all.csv#header=3"), is_name_taken=False)
     sources.forget("all.csv")
     assert sources.files() == set()
 
@@ -262,11 +266,11 @@ def test_inferred_class_stays_out_of_the_settings_and_ends_with_its_threshold(
     tmp_path: Path,
 ) -> None:
     sources = make_sources(tmp_path)
-    sources.save_table(TASK, "pumps", TaskTable(threshold=0.1), is_name_taken=False)
+    save_table(sources, TASK, "pumps", TaskTable(threshold=0.1), is_name_taken=False)
     sources.save_positive(TASK, "pumps", "worn")
-    sources.save_table(TASK, "pumps", sources.table(TASK, "pumps"), is_name_taken=False)
+    save_table(sources, TASK, "pumps", sources.table(TASK, "pumps"), is_name_taken=False)
     assert make_sources(tmp_path).table(TASK, "pumps").positive == "worn"
     assert "worn" not in (tmp_path / "config.toml").read_text()
     for table in (TaskTable(), TaskTable(threshold=0.2), TaskTable(threshold=0.2, positive="ok")):
-        sources.save_table(TASK, "pumps", table, is_name_taken=False)
+        save_table(sources, TASK, "pumps", table, is_name_taken=False)
         assert sources.table(TASK, "pumps").positive == table.positive

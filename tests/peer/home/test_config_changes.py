@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from peer.home.config import Config, Home, TaskTable, load_config, save_config
+from peer.home.config import Config, Home, PeerTable, TaskTable, load_config, save_config
 from peer.home.config_changes import merge_changes, save_changes
 
 BEFORE = TaskTable(source="/rows.csv", map={"age": "years", "bmi": "NA"})
@@ -22,7 +22,7 @@ def test_only_the_entries_that_a_writer_has_changed_or_deleted_are_applied():
 
 def test_stale_writer_keeps_the_table_of_another_task(tmp_path):
     home = Home(tmp_path)
-    before = Config()
+    before = Config(peer=PeerTable(name="pi"))
     save_config(home, replace(before, tasks={"risk": BEFORE}))
     save_changes(home, before, replace(before, tasks={"other": BEFORE}))
     assert set(load_config(home).tasks) == {"risk", "other"}

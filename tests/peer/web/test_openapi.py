@@ -98,6 +98,11 @@ def test_every_route_is_documented_and_matches_its_schema(
                 assert (await post(pi, f"/tasks/{task}/mapping", {"map": {"a": "b"}}))["map"] == {
                     "a": "b"
                 }
+                await post(pi, "/withheld-columns", {"add": ["hiv"]})
+                assert (await get(pi, "/withheld-columns"))["columns"] == ["hiv"]
+                assert not (await post(pi, "/tasks/inherited", {"name": "pumps"}))["terms"]
+                await post(pi, f"/tasks/{task}/permit")
+                await post(pi, "/join/cancel")
                 await post(pi, f"/tasks/{task}/decline")
                 assert (await get(pi, "/declined"))["tasks"]
                 await post(pi, f"/declined/{task}/undo")

@@ -6,8 +6,7 @@ from peer.core.events import AnswerToken
 from peer.home.prediction_tokens import create_token, get_token_path, list_token_paths
 
 from .histories import SETTLE_S
-from .requests import create
-from .test_restrictions import find_open
+from .requests import create, find_open
 
 pytestmark = pytest.mark.slow
 
@@ -23,6 +22,7 @@ def task_id(sites):
 
 
 def count_answers(sites):
+    sites.network.run(SETTLE_S)
     return sum(entry.part == "token" for entry in sites.owner.disk.sent)
 
 

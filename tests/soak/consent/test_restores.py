@@ -7,9 +7,7 @@ import shlex
 import pytest
 
 from .histories import SETTLE_S
-from .requests import allow, create
-from .test_restrictions import find_open
-from .test_study_restrictions import ask_mean, submit
+from .requests import allow, ask_mean, create, find_open, submit
 
 pytestmark = pytest.mark.slow
 

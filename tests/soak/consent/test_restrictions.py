@@ -11,25 +11,9 @@ import pytest
 from peer.text.errors import ControlError, Exit
 
 from .histories import REQUESTS, SETTLE_S, submit_frame
-from .requests import allow, create
+from .requests import allow, create, find_open, locate, read_table
 
 pytestmark = pytest.mark.slow
-
-
-def locate(sites, name="owner-0.csv"):
-    return sites.network.folder / name
-
-
-def find_open(device, name):
-    [task] = [
-        each for each in device.daemon.tasks() if each["name"] == name and not each["is_closed"]
-    ]
-    return task
-
-
-def read_table(sites, name="risk"):
-    task = find_open(sites.owner, name)
-    return sites.owner.daemon.sources.table(bytes.fromhex(task["id"]), name)
 
 
 def list_withheld(sites):

@@ -3,22 +3,9 @@
 import pytest
 
 from .histories import SETTLE_S
-from .requests import create
-from .test_restrictions import locate
+from .requests import ask_mean, create, locate, submit
 
 pytestmark = pytest.mark.slow
-
-
-def submit(sites, route, body):
-    """Send a request of the analyst, and return its entry after the sites have had their time."""
-    number = sites.author.control.post(f"/studies/cohort/{route}", body)["number"]
-    sites.network.run(SETTLE_S)
-    return sites.author.control.get(f"/studies/cohort/questions/{number}")
-
-
-def ask_mean(sites, column, *conditions):
-    question = {"kind": "mean", "columns": [column], "where": list(conditions)}
-    return submit(sites, "questions", {"question": question})
 
 
 @pytest.fixture
@@ -62,6 +49,6 @@ def test_first_start_of_a_reviewed_study_waits_for_the_owner(sites):
     create(sites, "cohort")
     sites.owner.type("study", "accept", "cohort", "--review", "--yes")
     assert submit(sites, "start", {})["answer"] is None
-    sites.owner.type("study", "approve", "cohort", "1", "--yes")
+    sites.owner.type("approve", "cohort", "--yes")
     sites.network.run(SETTLE_S)
     assert sites.author.control.get("/studies/cohort/questions/1")["state"] == "answered"

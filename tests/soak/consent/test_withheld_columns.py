@@ -8,10 +8,10 @@ import pandas as pd
 import pytest
 
 from peer.home.datasets import WITHHELD_FILE
+from peer.home.standing_grants import load_standing_grants
 from peer.text.errors import Exit
 
-from .requests import allow, create
-from .test_restrictions import find_open, locate, read_table
+from .requests import allow, create, find_open, locate, read_table
 
 pytestmark = pytest.mark.slow
 
@@ -66,7 +66,9 @@ def test_each_reader_is_named_with_a_command_that_ends_the_reading(sites):
 
 def test_standing_consent_does_not_cover_a_withheld_column(sites):
     sites.owner.type("data", "withhold", "lab")
-    assert "lab" not in allow(sites).partition("withh")[0]
+    allow(sites)
+    [grant] = load_standing_grants(sites.owner.home.path)
+    assert set(grant.statement.terms.columns) == {"age", "bmi", "death"}
     create(sites, "risk")
     assert read_table(sites).map == {"lab": "NA"}
 

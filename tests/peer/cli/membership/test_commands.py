@@ -166,7 +166,7 @@ def test_admit_shows_words_and_confirms_or_rejects(chinwag: Run, daemon: Any) ->
     assert "chinwag admit laptop --same" in shown.out
     assert chinwag("admit", "laptop", "--same").out.startswith("laptop was admitted.")
     assert daemon.body_of(f"POST /pending/{GUEST['id']}") == {"yes": True}
-    assert "no longer a member" in chinwag("admit", "--other").out
+    assert "was turned away" in chinwag("admit", "--other").out
     assert daemon.body_of(f"POST /pending/{GUEST['id']}") == {"yes": False}
     assert chinwag("admit", "nas", "--same").code == 2
 
