@@ -49,6 +49,10 @@ def test_repeated_task_changes_nothing_until_it_is_closed(run, home):
 
     run("task", "close", "pumps")
     assert run(*CREATION, "--about", "third")["changed"]
+    assert run("model", "token", "pumps")["token"] != token
+    assert len(run("model", "token", "--list")["tokens"]) == 2
+    assert run("model", "token", "pumps", "--revoke")["changed"]
+    assert run("model", "token", "--list")["tokens"] == []
 
 
 def test_repeated_study_and_setup_change_nothing(run):

@@ -12,8 +12,10 @@ from peer.software_updates import platforms
         ({"soundfile", "pillow_heif", "transformers"}, {"media"}),
         ({"soundfile", "pi_heif", "transformers"}, {"media"}),
         ({"transformers", "onnx"}, {"onnx"}),
+        ({"sqlalchemy", "pymysql"}, {"sql"}),
+        ({"sqlalchemy"}, set()),
     ],
 )
-def test_media_extras_are_told_apart(monkeypatch, modules, extras):
+def test_extras_are_told_apart(monkeypatch, modules, extras):
     monkeypatch.setattr(platforms, "find_spec", lambda module: module in modules or None)
     assert platforms.detect_extras.__wrapped__() == extras

@@ -1,17 +1,23 @@
 """A sample of the generated histories of consent, and proof that they notice lost mends."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
 
 from peer.consent import consent_changes
+from peer.core.overlay.membership import Membership
 from peer.core.owner_commands import OwnerCommands
 from peer.core.secagg.session_terms import SessionTerms
+from peer.core.studies.member import Member
+from peer.daemon import data_sources
 from peer.daemon.work_history import WorkHistory
+from peer.home import datasets
 from peer.home.work_records import WorkRecord
 from peer.operations.acceptance import data_choice, planning
 from peer.operations.standing.requests import StudyRequest, TaskRequest
 from peer.schemas import grant_schemas
+from peer.web.routes.vertical import VerticalApi
 
 from .histories import play_history
 
@@ -66,6 +72,27 @@ def keep_old_end_after_renewal(monkeypatch):
 
 def ignore_terms_of_sessions(monkeypatch):
     monkeypatch.setattr(SessionTerms, "_check", lambda *arguments: None)
+
+
+def answer_from_withdrawn_values(monkeypatch):
+    monkeypatch.setattr(Member, "list_withdrawn", lambda member: [])
+
+
+def match_withheld_names_exactly(monkeypatch):
+    monkeypatch.setattr(datasets, "fold_name", str)
+
+
+def write_back_stale_settings(monkeypatch):
+    monkeypatch.setattr(WorkHistory, "get_lock", lambda *arguments: asyncio.Lock())
+    monkeypatch.setattr(data_sources, "merge_changes", lambda before, after, latest: after)
+
+
+def let_vertical_tasks_read_withheld_columns(monkeypatch):
+    monkeypatch.setattr(VerticalApi, "_require_shared", lambda *arguments: None)
+
+
+def trust_restored_consent(monkeypatch):
+    monkeypatch.setattr(Membership, "note_restore", lambda *arguments: [])
 
 
 FAULTS = (

@@ -8,7 +8,12 @@ import pytest
 from peer.cli.tasks.wait import find_obstacle, list_notes
 from peer.client.models import find_published_result
 from peer.core import events as ev
-from peer.core.tasks.serving.model_history import MAX_KEPT, ModelHistory, can_keep_models
+from peer.core.tasks.serving.model_history import (
+    MAX_KEPT,
+    ModelHistory,
+    _name_slot,
+    can_keep_models,
+)
 from tests.soak.statements.files import FileBackedNetwork
 from tests.soak.statements.kinds import KINDS, draft
 from tests.soak.statements.network import ADDED_GROUP, DELETED_GROUP, measure_errors
@@ -205,3 +210,19 @@ def test_resting_model_of_an_earlier_release_is_kept_after_the_upgrade(tmp_path)
     network.run(2.0)
     network.choose_version(device, 1)
     assert ModelHistory.from_saved(device.disk.saved(), network.id).served.version == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("damaged", "served"), [(2, 1), (1, 2)])
+def test_damaged_model_costs_only_its_own_version(tmp_path, damaged, served):
+    network = start(tmp_path)
+    device = network.devices[2]
+    set_batch(network, 1)
+    converge(network)
+    network.choose_version(device, 1)
+    saved = device.disk.saved()
+    models = ModelHistory.from_saved(saved, network.id).index.models
+    [slot] = [each.slot for each in models if each.version == damaged]
+    del saved.results[network.id, _name_slot(slot)]
+    history = ModelHistory.from_saved(saved, network.id)
+    assert (history.lost, history.served.version) == ([damaged], served)
