@@ -73,5 +73,10 @@ def _find_reads(
     columns = list(dict.fromkeys([*reads.values(), *series]))
     if series or any(is_indispensable(work, name) for name in reads):
         return columns, departure
-    options = [shlex.quote(f"--map={name}={ABSENT}") for name in reads]
-    return columns, " ".join(["chinwag", work.kind, "accept", reference, *options])
+    entries = [f"{name}={ABSENT}" for name in reads]
+    if work.kind == "study":
+        options = shlex.join(f"--map={entry}" for entry in entries)
+        return columns, f"chinwag study accept {reference} {options}"
+    # A name that begins with a hyphen would be read as an option.
+    separator = ["--"] if any(entry.startswith("-") for entry in entries) else []
+    return columns, f"chinwag data map {reference} {shlex.join([*separator, *entries])}"

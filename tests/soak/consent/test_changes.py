@@ -234,7 +234,7 @@ def test_withholding_from_a_dataset_names_the_work_that_goes_on(sites):
     create(sites, "risk")
     sites.owner.type("task", "accept", "risk", "--yes")
     words = ("data", "add", "owner-0", "--map", "lab=NA")
-    advice = re.search(r"(task accept risk .*)", sites.owner.type(*words))[1]
+    advice = re.search(r"(data map risk .*)", sites.owner.type(*words))[1]
     sites.owner.type(*shlex.split(advice), "--yes")
     assert sites.owner.control.post("/tasks/risk/mapping")["map"] == {"lab": "NA"}
     assert "still reads" not in sites.owner.type(*words)
