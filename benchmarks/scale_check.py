@@ -3,7 +3,8 @@
     python -m benchmarks.scale_check
 
 The tables are those of `default_model/site_tables.py`. All sites of a table use the same units, so
-every alarm is false. For the detections, one site's column is multiplied by a factor.
+every alarm is false. For the detections,
+the column of one or two sites is multiplied by a factor.
 `data_warnings` measures the check of tasks.
 """
 
@@ -16,7 +17,7 @@ from typing import Any, Final
 import numpy as np
 
 from peer.analytics.queries.unit_check import derive_scale, sum_blurred_powers
-from peer.learning.stats.scale_comparison import match_known_units
+from peer.learning.stats.scale_comparison import suggest_conversion
 from peer.learning.stats.sufficient_statistics import Floats
 
 from .default_model.site_tables import SiteTable, list_site_tables
@@ -37,7 +38,7 @@ def list_columns(frame: Any, sites: Sequence[Any], table: SiteTable) -> Iterator
 def is_doubted(samples: Sequence[Floats]) -> bool:
     sums = np.array([sum_blurred_powers(values, MIN_CELL) for values in samples])
     total = sums.sum(axis=0)
-    return any(match_known_units(derive_scale(own), derive_scale(total - own)) for own in sums)
+    return any(suggest_conversion(derive_scale(own), derive_scale(total - own)) for own in sums)
 
 
 def divide_by_class(frame: Any, table: SiteTable) -> list[Any]:
@@ -64,6 +65,15 @@ def main() -> None:
             counts[f"columns in which a factor of {factor:g} is found"] += sum(
                 map(is_doubted, changed)
             )
+            several = [
+                [factor * first, factor * second, *others]
+                for first, second, *others in columns
+                if len(others) >= 2
+            ]
+            counts[f"of those with four sites or more, found at two sites, {factor:g}"] += sum(
+                map(is_doubted, several)
+            )
+        counts["columns with four sites or more"] += len(several)
         sites = divide_by_class(frame, table)
         if sites:
             counts["tables in which a site lacks classes"] += 1

@@ -22,7 +22,7 @@ import numpy as np
 from ...expressions.errors import StudyError
 from ...expressions.local_table import Floats, Frame
 from ...learning.secagg.multi_step_algorithm import Algorithm
-from ...learning.stats.scale_comparison import Scale, format_scale, match_known_units
+from ...learning.stats.scale_comparison import Scale, format_scale, suggest_conversion
 from ...tabular.mapping.column_names import SAME_SCALE, SCALE_KEY_SUFFIX, UNIT_KEY_SUFFIX
 from ...text.formatting import format_list
 from ...text.reading_doubt import ReadingDoubt
@@ -68,7 +68,7 @@ def check_units(
     is_distant = []
     for name, own, others in zip(names, local, totals - local, strict=True):
         scales = derive_scale(own), derive_scale(others)
-        is_distant.append(name not in review.confirmed and match_known_units(*scales))
+        is_distant.append(name not in review.confirmed and suggest_conversion(*scales))
         if is_distant[-1]:
             review.doubts.append(_build_doubt(name, *scales))
     is_doubted = yield from suppressor.test_any(is_distant)

@@ -3,11 +3,12 @@ another unit or an undeclared code.
 
 `benchmarks/scale_check.py` measures its false alarms and its misses on tables with real sites.
 Tasks use the stricter `suggest_other_unit`, because their devices often cover different ranges.
-A study refuses questions, so it also demands a known conversion (`match_known_units`).
+A study refuses questions, so it also demands a known conversion (`suggest_conversion`).
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
@@ -57,6 +58,17 @@ MAX_FACTOR_ERROR: Final = 1.1
 
 ANY_FACTOR_RATIO: Final = 15.0
 """Ratio of two means above which every factor counts, because laboratory units have so many."""
+
+MIXED_FACTOR: Final = 50.0
+"""The factor that stands for all large ones in a mixture, whose moments hardly depend on it."""
+
+MIXED_SHARES: Final = (0.6, 0.95)
+MIN_MIXED_MEAN: Final = 2.0
+MAX_MIXED_SPREAD_RATIO: Final = 1.1
+"""A mixture needs such a share of converted rows, a site whose mean is this many deviations, and a
+deviation within this ratio of the predicted one. Sound sites fit wider limits by chance. A smaller
+share would also ask both sound sites of three about the third one's unit.
+"""
 
 MAX_NAMED_SITES: Final = 6
 
@@ -131,6 +143,27 @@ def match_known_units(first: Scale, second: Scale) -> bool:
         max(ratio / factor, factor / ratio) < MAX_FACTOR_ERROR for factor in UNIT_FACTORS
     )
     return is_known or ratio > ANY_FACTOR_RATIO
+
+
+def match_mixed_units(own: Scale, others: Scale) -> bool:
+    """Return True if the others' values look like a mixture of a site's own and of much smaller
+    ones. Several sites in the same unit would otherwise hide each other.
+
+    The others' mean gives the share of converted rows, and that share predicts their deviation.
+    """
+    if not 0.0 < MIN_MIXED_MEAN * own.deviation <= abs(own.mean):
+        return False
+    share = (1.0 - others.mean / own.mean) / (1.0 - 1.0 / MIXED_FACTOR)
+    if not MIXED_SHARES[0] <= share <= MIXED_SHARES[1]:
+        return False
+    mean_square = (own.mean**2 + own.deviation**2) * (1.0 - share + share / MIXED_FACTOR**2)
+    ratio = others.deviation / math.sqrt(mean_square - others.mean**2)
+    return 1.0 / MAX_MIXED_SPREAD_RATIO < ratio < MAX_MIXED_SPREAD_RATIO
+
+
+def suggest_conversion(own: Scale, others: Scale) -> bool:
+    """Return True if a study should ask a site for the unit of its values."""
+    return match_known_units(own, others) or match_mixed_units(own, others)
 
 
 def _are_temperatures(first: Scale, second: Scale) -> bool:

@@ -62,6 +62,23 @@ def test_owner_confirms_or_converts(entries, factor):
     )
 
 
+@pytest.mark.parametrize("factor", [1.0, 38.67])
+def test_two_sites_in_another_unit_do_not_hide_each_other(factor):
+    random = np.random.default_rng(0)
+    sites = [
+        pd.DataFrame(
+            {"chol": each * random.normal(5.2, 1, 300), "age": random.uniform(30, 80, 300)}
+        )
+        for each in (1, 1, 1, factor, factor)
+    ]
+    study = Study.local(sites)
+    if factor == 1.0:
+        assert study.mean("chol").answer.rows == 1500
+    else:
+        with pytest.raises(StudyError, match="Site 4: chol"):
+            study.mean("chol")
+
+
 def test_mapping_of_an_unknown_site_is_refused():
     with pytest.raises(StudyError, match="no site 4"):
         Study.local(POUNDS, mappings={4: {}})
