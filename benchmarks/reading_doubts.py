@@ -14,7 +14,9 @@ from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, Final
+
+import numpy as np
 
 from peer.analytics.dataset_snapshots import infer_columns, read_study_rows
 from peer.analytics.local_simulation import LocalStudy
@@ -24,11 +26,19 @@ from peer.analytics.spellings import list_binary_columns
 from peer.analytics.third_codes import describe_third_code, find_third_codes
 from peer.expressions.errors import StudyError
 from peer.learning.errors import DataError
+from peer.tabular.io.reading import hold_back
+from peer.tabular.io.table import read_table
+from peer.tabular.profiling.number_format_inference import infer_column_formats
+from peer.worker.dataset_registration import identify_budget
+from peer.worker.remembered_headers import restore_header
 from protocol.studies.queries import MAX_COLUMNS
 from protocol.studies.study_definition import StudyCard
 
+from .data_warnings.public_files import TUNING_LOGS
 from .default_model.public_tables import load_frame
 from .default_model.site_tables import list_site_tables
+
+N_APPENDS: Final = 25
 
 
 def list_tables() -> Iterator[tuple[str, Any]]:
@@ -54,10 +64,10 @@ def count_doubts(path: str) -> None:
             rows = read_study_rows(card, path, {}, settles=True)
         except DataError, StudyError:
             continue
-        subtotals = [note for note in rows.notes if "subtotal" in note]
+        subtotals = [note for note in rows.notes if "subtotal" in note or "totals row" in note]
         counts["readable"] += 1
         counts["needing an answer"] += bool(rows.doubts)
-        counts["losing rows as subtotals"] += bool(subtotals)
+        counts["losing rows as totals"] += bool(subtotals)
         for text in (*(doubt.statement for doubt in rows.doubts), *subtotals):
             print(f"{name}: {text}", flush=True)
     print(f"Tables: {dict(counts)}")
@@ -90,9 +100,33 @@ def count_third_codes(path: str) -> None:
     print(f"Of {n_tables} readable tables with sites, {n_alarms} have a third code.")
 
 
+def count_waiting_rows(folder: Path) -> None:
+    """Let each public log grow from its first 100 rows, and count the rows that then wait."""
+    counts: Counter[str] = Counter()
+    for number, log in enumerate(each for each in TUNING_LOGS if "::" in each.source):
+        frame = load_frame(*log.source.split("::"))
+        if log.site is not None:
+            frame = frame[frame[log.site] == frame[log.site].iloc[0]]
+        frame = frame[[*log.features.split(), *log.targets.split()]]
+        home = str(folder / "home")
+        path = str(folder / f"log{number}.csv")
+        frame[:100].to_csv(path, index=False)
+        identify_budget(home, path, is_private=False)
+        for n_rows in np.geomspace(110, len(frame), N_APPENDS).round().astype(int):
+            frame[:n_rows].to_csv(path, index=False)
+            source = hold_back(restore_header(home, path))
+        table = infer_column_formats(read_table(source), used={name: name for name in frame})
+        n_waiting = len(frame) - sum(len(block.lines) for block in table.blocks())
+        counts.update({"logs": 1, "rows": len(frame), "waiting rows": n_waiting})
+        if n_waiting:
+            print(f"{log.source}: {n_waiting} of {len(frame)} rows wait for {table.waiting_codes}")
+    print(f"Logs: {dict(counts)}")
+
+
 def main() -> None:
     with TemporaryDirectory() as folder:
         path = str(Path(folder, "table.csv"))
+        count_waiting_rows(Path(folder))
         count_third_codes(path)
         count_doubts(path)
 

@@ -42,7 +42,14 @@ from ..tabular.private_reading import check_private_source
 from ..tabular.profiling.column_inference import describe_columns, holds_dates
 from ..tabular.profiling.column_types import CATEGORICAL_TYPES, DATE, NUMERIC_TYPES
 from ..tabular.profiling.dataset_profile import profile_source
-from ..text.reading_doubt import ReadingDoubt, collect_proofs, format_map_options, list_doubts
+from ..text.reading_doubt import (
+    WAITING_ROWS,
+    ReadingDoubt,
+    collect_proofs,
+    format_map_options,
+    list_doubts,
+)
+from ..text.user_messages import get_cause
 
 PERSON: Final = ""
 """The key of the privacy unit's identifiers in a frame. It is not a valid column name, so no query
@@ -61,6 +68,8 @@ class StudyRows(NamedTuple):
     unconfirmed_units: list[UnconfirmedUnit]
     doubts: list[ReadingDoubt]
     settled: dict[str, str]
+    waiting: Sequence[str] = ()
+    """The notes with questions about rows that no work has read yet."""
 
 
 def infer_columns(
@@ -156,8 +165,9 @@ def _read_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> 
     unconfirmed = list_unconfirmed_units(request, mapped.table, mapped.mapping, mapped.locations)
     notes = mapped.describe() + notes
     doubts = [*list_doubts(notes), *doubts]
+    waiting = [note for note in notes if get_cause(note) == WAITING_ROWS]
     notes = [note for note in notes if not list_doubts([note])]
-    return StudyRows(frame, notes, undeclared, unconfirmed, doubts, {})
+    return StudyRows(frame, notes, undeclared, unconfirmed, doubts, {}, waiting)
 
 
 def _request_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> ColumnRequest:
@@ -167,7 +177,7 @@ def _request_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) 
             RequestedColumn(card.person, "category", allows_missing=False, is_required=True)
         )
     # A failed acceptance stores nothing, so the next one must repeat the entries so far.
-    words = ["chinwag", "study", "accept", card.name, "--data", str(table.source)]
+    words = ["chinwag", "study", "accept", card.name, "--data", table.source.spelling]
     for key, value in mapping.items():
         words += ["--map", f"{key}={value}"]
     command = MapCommand(tuple(words), "--map")

@@ -34,5 +34,8 @@ def require_site_answers(number: int, doubts: Sequence[ReadingDoubt]) -> None:
         return f"mappings={ {number: dict(entries)} } (or {' '.join(words)})"
 
     if doubts:
-        notes = [f"Site {number}: {doubt.describe(format_answer)}" for doubt in doubts]
-        raise StudyError("\n".join(notes))
+        notes = [
+            doubt.describe_sources() if doubt.source else doubt.describe(format_answer)
+            for doubt in doubts
+        ]
+        raise StudyError("\n".join(f"Site {number}: {note}" for note in notes))

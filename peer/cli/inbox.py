@@ -52,10 +52,10 @@ INSTALLABLE_STATES: Final = ("ready", "lacks-extras")
 @dataclass(frozen=True, slots=True)
 class InboxItem:
     """A decision that waits for the owner. An item without a `decline` command can only be granted
-    or left waiting.
+    or left waiting. For a question about the reading of a file, `next` says yes and `decline` no.
     """
 
-    kind: RequestKind | Literal["device", "revocation", "software", "model"]
+    kind: RequestKind | Literal["device", "revocation", "software", "model", "reading"]
     name: str
     sentence: str
     next: str
@@ -74,8 +74,9 @@ def inbox(lists_only: bool) -> None:
 
     The items are requests to take part in a task or study, updates that need your approval, held
     questions, requests for scores, new devices and revocations to confirm, models that are held
-    back, and software releases to install. Reviewing an item shows its terms, and nothing is
-    granted until you confirm them.
+    back, questions about how a file is read, and
+    software releases to install. Reviewing an item shows its terms, and nothing is granted until
+    you confirm them.
 
     A task or study reads the default dataset, unless you answer "other data".
 
@@ -130,6 +131,13 @@ def list_waiting(
             command = shlex.join(["chinwag", "model", "history", reference])
             sentence = f"{task.name}: {task.model_history.summary}"
             items.append(InboxItem("model", task.name, sentence, command))
+    # Several tasks on one dataset have the same question.
+    questions = {
+        each.if_yes: (task, each) for task in status.tasks for each in task.questions or ()
+    }
+    for task, question in questions.values():
+        sentence = f"{task.name}: {question.text}"
+        items.append(InboxItem("reading", task.name, sentence, question.if_yes, question.if_no))
     updates = status.updates
     if updates and updates.state in INSTALLABLE_STATES and not updates.install_at:
         assert updates.release is not None
@@ -195,9 +203,10 @@ def _format_items(out: CommandOutput, items: Sequence[InboxItem]) -> list[str]:
     lines = []
     for item in items:
         lines.append(item.sentence)
-        lines.append(out.faint(f"  review:  {out.settings.add_home_option(item.next)}"))
+        first, second = ("yes:", "no:") if item.kind == "reading" else ("review:", "decline:")
+        lines.append(out.faint(f"  {first:8} {out.settings.add_home_option(item.next)}"))
         if item.decline is not None:
-            lines.append(out.faint(f"  decline: {out.settings.add_home_option(item.decline)}"))
+            lines.append(out.faint(f"  {second:8} {out.settings.add_home_option(item.decline)}"))
     return lines
 
 
@@ -215,12 +224,12 @@ def _decide_items(out: CommandOutput, control: Control, items: Sequence[InboxIte
         answer = _ask(item)
         if answer == "quit":
             break
-        if answer == "review":
+        if answer in ("review", "yes"):
             _run_command(out, item.next)
         elif answer == "other data":
             source = click.prompt("Data file or dataset name")
             _run_command(out, item.next, "--data", os.path.expanduser(source.strip()))
-        elif answer == "decline" and item.decline is not None:
+        elif answer in ("decline", "no") and item.decline is not None:
             _run_command(out, item.decline)
         out.print_result({}, "")
     remaining = len(_fetch_items(control))
@@ -239,9 +248,13 @@ def _ask(item: InboxItem) -> str:
     # the screen.
     if item.decline is None or item.kind == "device":
         words.remove("decline")
+    default = "r"
+    if item.kind == "reading":
+        words = ["yes", "no", "skip", "quit"]
+        default = "s"
     question = ", ".join(f"({word[0]}){word[1:]}" for word in words)
     while True:
-        answer: str = click.prompt(question, default="r").strip().lower()
+        answer: str = click.prompt(question, default=default).strip().lower()
         for word in words:
             if answer and word.startswith(answer):
                 return word

@@ -26,8 +26,14 @@ def accept_literally(
             post(f"/tasks/{task}/accept", {**body, "map": answers}, timeout_s)
         except ControlError as error:
             doubts = list_doubts([error.sentence])
-            entries = {key: value for doubt in doubts for key, value in doubt.if_no.items()}
-            if entries.items() <= answers.items():
+            entries: dict[str, str] = {}
+            for doubt in doubts:
+                answer = doubt.if_yes if doubt.likely else doubt.if_no
+                if doubt.source:
+                    post("/datasets", {"source": doubt.format_source(answer)}, timeout_s)
+                else:
+                    entries |= answer
+            if entries.items() <= answers.items() and not any(each.source for each in doubts):
                 raise
             answers |= entries
         else:

@@ -58,6 +58,7 @@ from .tasks.owner_decision import OwnerDecision
 from .tasks.participation import Participation
 from .tasks.removal.withdrawal import WithdrawalReporter, WithdrawalState
 from .tasks.reporting.cell_warnings import (
+    describe_questions,
     describe_suspect_cells,
     has_worsened,
     list_file_messages,
@@ -168,6 +169,7 @@ class StatusReporter:
         task_status |= add_messages(task_status, [*scales, *list_file_messages(p), *ignored])
         task_status |= add_messages(task_status, list_storage_messages(p.task))
         task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
+        task_status |= describe_questions(p)
         task_status |= self._describe_versions(p, task_status, now)
         record = ServedRecorder(self._exchanges.secagg, p, task_status, now).build()
         task_status |= describe_record(p, record)

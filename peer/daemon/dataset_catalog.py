@@ -38,6 +38,7 @@ from ..home.datasets import (
     Dataset,
     DatasetRegistry,
     StoredEncoding,
+    delete_reading,
     find_by_reference,
     find_by_source,
     find_successor,
@@ -54,6 +55,7 @@ from ..tabular.io.source_spec import Source
 from ..tabular.mapping.column_names import match_ignoring_case
 from ..text.errors import ControlError, Exit
 from ..worker.requests import AddDataset, InspectSource, RegisterSources
+from .changed_answers import follow_answers, omit_overrides
 from .data_sources import DataSources
 
 
@@ -277,13 +279,29 @@ class DatasetCatalog:
         )
 
     def remember_mapping(
-        self, source: str, mapping: Mapping[str, str], columns: Sequence[WantedColumn]
+        self,
+        source: str,
+        mapping: Mapping[str, str],
+        columns: Sequence[WantedColumn],
+        work_id: str = "",
     ) -> None:
         """Save the mapping of a task or study with these columns in its dataset."""
         with self.registry.edit() as datasets:
             dataset = find_by_source([each for each in datasets if not each.is_removed], source)
             if dataset is not None:
-                _remember_for_columns(dataset, mapping, columns)
+                self._remember(dataset, mapping, columns, work_id)
+
+    def _remember(
+        self,
+        dataset: Dataset,
+        mapping: Mapping[str, str],
+        columns: Sequence[WantedColumn],
+        work_id: str,
+    ) -> None:
+        uses = [use for use in self.list_uses() if find_by_source([dataset], use.source)]
+        others = [use.mapping for use in uses if use.id != work_id]
+        entries = omit_overrides(mapping, columns, dataset.mapping, others)
+        _remember_for_columns(dataset, entries, columns)
 
     def remember_table(self, before: TaskTable, table: TaskTable, task: Mapping[str, Any]) -> None:
         """Save the changes from a task's previous data settings in its dataset."""
@@ -302,7 +320,7 @@ class DatasetCatalog:
                 [each for each in datasets if not each.is_removed], table.source
             )
             if dataset is not None:
-                _remember_for_columns(dataset, deleted | table.map, list_task_columns(task))
+                self._remember(dataset, deleted | table.map, list_task_columns(task), task["id"])
                 dataset.split_by = table.split_by
                 dataset.split_time = table.split_time
 
@@ -324,7 +342,12 @@ class DatasetCatalog:
         earlier_uses = [
             use for dataset in before if dataset["id"] == result.id for use in dataset["used_by"]
         ]
-        is_repair = replace or "encoding" in Source.parse(source).layout
+        answers = {"encoding", "codepage", "files", "totals"}
+        is_answer = not answers.isdisjoint(Source.parse(source).layout)
+        is_repair = replace or is_answer
+        for study in self._list_study_uses() if is_answer else ():
+            if any(use["id"] == study.id for use in earlier_uses):
+                await self._remap_study(study, study.mapping)  # Its refresh may be waiting.
         for task_use in self._list_task_uses() if is_repair else ():
             if any(use["id"] == task_use.id for use in earlier_uses):
                 # Otherwise the status would ask for this repair until the next polls.
@@ -381,6 +404,7 @@ class DatasetCatalog:
                 dataset.mapping = SavedMapping()
                 dataset.headers = {}  # A supposed header may be a person's row.
                 dataset.encoding = StoredEncoding()  # Its checksums may be those of names.
+                delete_reading(self._home.path, dataset)
                 dataset.split_by = None
                 dataset.split_time = None
 
@@ -409,6 +433,38 @@ class DatasetCatalog:
         aliases = find_budget_aliases(self.registry.load(), self._get_node().budgets)
         if aliases:
             await self._submit(MergeBudgets(aliases))
+        for dataset in self.registry.list_current():
+            if dataset.changed_answers:
+                await self._follow_answers(dataset)
+
+    async def _remap_study(self, study: StudyUse, mapping: Mapping[str, str]) -> None:
+        arguments = {"study": bytes.fromhex(study.id), "mapping": dict(mapping)}
+        await self._submit(ExtensionCommand(Studies.name, "remap", arguments))
+
+    async def _follow_answers(self, dataset: Dataset) -> None:
+        """Copy a dataset's changed answers into the mappings of its tasks and studies. This can be
+        repeated after an interruption.
+        """
+        changes = dataset.changed_answers
+        node = self._get_node()
+        cards = {task["id"]: task for task in node.tasks()}
+        for use in self._list_task_uses():
+            mapping = follow_answers(use.mapping, list_task_columns(cards[use.id]), changes)
+            if find_by_source([dataset], use.source) and mapping != use.mapping:
+                task = TaskId(bytes.fromhex(use.id))
+                before = self._sources.table(task, use.name)
+                table = msgspec.structs.replace(before, map=mapping)
+                self._sources.save_table(task, use.name, before, table, is_name_taken=False)
+                await self._submit(RowsChanged(task))
+        for study in self._list_study_uses():
+            log = node.extensions.get(Studies).members[bytes.fromhex(study.id)].log
+            mapping = follow_answers(study.mapping, list_study_columns(log.card), changes)
+            if find_by_source([dataset], study.source) and mapping != study.mapping:
+                await self._remap_study(study, mapping)
+        with self.registry.edit() as datasets:
+            latest = find_by_reference(datasets, dataset.id)
+            if latest is not None and latest.changed_answers[: len(changes)] == changes:
+                del latest.changed_answers[: len(changes)]
 
     def _list_forgotten_copies(self) -> list[str]:
         """Return the tables in the home folder that no current dataset reads. They are listed

@@ -18,8 +18,8 @@ import msgspec
 
 from ..core.events import TaskId
 from ..home.config import Home
-from ..home.dataset_mappings import SavedMapping, remember_mapping
-from ..home.datasets import Dataset, WithheldColumns, find_by_source
+from ..home.dataset_mappings import SavedMapping
+from ..home.datasets import Dataset, WithheldColumns, find_by_source, remember_answers
 from ..home.uploads import PendingUpload, delete_unused_uploads, is_upload
 from ..tabular.io.source_spec import Source, stat_source
 from ..text.errors import ControlError, Exit
@@ -277,9 +277,10 @@ class DataFile:
         with self._datasets.registry.edit() as datasets:
             dataset = find_by_source([each for each in datasets if not each.is_removed], source)
             if dataset is not None:
-                remember_mapping(dataset.mapping, answers["map"], dataset.columns)
+                remember_answers(dataset, answers["map"], dataset.columns)
                 kinds = {**dataset.kinds, **answers["kinds"]}
                 dataset.kinds = {name: kind for name, kind in kinds.items() if kind}
+        await self._datasets.synchronize()
 
     async def set_layout(self, layout: Mapping[str, str], sheet: str | None) -> Mapping[str, Any]:
         """Change how the default data file is parsed, such as which row is its header, and return

@@ -139,7 +139,7 @@ def _propose_entries(saved: SavedMapping, column: WantedColumn, local: str) -> d
         if declaration is not None:
             entries[column.name + UNIT_KEY_SUFFIX] = declaration
     for cell, meaning in saved.recodes.get(local, {}).items():
-        if _is_usable_recode(column, cell, meaning):
+        if is_usable_recode(column, cell, meaning):
             entries[f"{column.name}:{cell}"] = meaning
     return entries
 
@@ -203,7 +203,8 @@ def _is_usable_alias(
     return name not in local_columns and is_number_or_missing(alias)
 
 
-def _is_usable_recode(column: WantedColumn, cell: str, meaning: str) -> bool:
+def is_usable_recode(column: WantedColumn, cell: str, meaning: str) -> bool:
+    """Return True if the saved meaning of a cell suits a card's column."""
     if column.is_numeric:
         is_setting = f":{cell}" in (KIND_KEY_SUFFIX, OUTLIERS_KEY_SUFFIX)
         return is_setting or is_number_or_missing(meaning)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
@@ -19,10 +19,10 @@ from typing import Final
 import msgspec
 
 from ..tabular.io.source_spec import Source
-from ..tabular.mapping.column_names import fold_name
+from ..tabular.mapping.column_names import fold_name, split_key
 from ..text.errors import ControlError, Exit
 from .atomic_files import write_atomic
-from .dataset_mappings import SavedMapping
+from .dataset_mappings import UNIT, SavedMapping, remember_mapping
 from .settings_lock import lock_settings
 
 FILE: Final = "datasets.json"
@@ -38,6 +38,9 @@ folder exists.
 FRAMES_FOLDER: Final = "rows"
 """The folder of the rows that estimators have given to tasks, in one file for each task."""
 
+READINGS_FOLDER: Final = "readings"
+"""The folder that holds the reading of each dataset (see `readings.py`)."""
+
 
 class StoredEncoding(msgspec.Struct, frozen=True, omit_defaults=True):
     """The codec of a dataset's file, or None while it is ASCII, and the checksums of some cells by
@@ -46,6 +49,15 @@ class StoredEncoding(msgspec.Struct, frozen=True, omit_defaults=True):
 
     name: str | None = None
     checksums: list[int] = []
+
+
+class AnswerChange(msgspec.Struct, frozen=True):
+    """A change of what a cell means in a whole dataset. An empty meaning stands for none."""
+
+    column: str
+    cell: str
+    old: str
+    new: str
 
 
 class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -71,6 +83,11 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
         The smallest row hashes, by which a copy of the rows is recognized under another name.
     kinds
         The column types that the owner has chosen in the page.
+    has_reading
+        False for a dataset that release 0.16.0 or an earlier one has registered. Its first reading
+        is inferred by the rules of that release.
+    changed_answers
+        The owner's changes that the running work has yet to follow.
     headers
         For each header option in use, the checksums of the headers that the files had at first.
     encoding
@@ -109,6 +126,8 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
     split_by: str | None = None
     split_time: str | None = None
     kinds: dict[str, str] = {}
+    has_reading: bool = False
+    changed_answers: list[AnswerChange] = []
     headers: dict[str, list[list[int]]] = {}
     withheld: list[str] = []
     has_collected_withheld: bool = False
@@ -259,6 +278,26 @@ def _read_list[T](path: Path, item_type: type[T]) -> list[T]:
         raise ControlError(
             f"{path} cannot be read: {error}.", "restore it from a backup", Exit.FAILED
         ) from None
+
+
+def remember_answers(dataset: Dataset, mapping: Mapping[str, str], names: Sequence[str]) -> None:
+    """Save entries that the owner gives for a dataset itself, and have its running work follow
+    those about cells. `names` holds the column names that keys may start with.
+    """
+    for key, meaning in mapping.items():
+        column, cell = split_key(key, names)
+        if column is not None and cell is not None and cell != UNIT:
+            local = mapping.get(column) or column
+            old = dataset.mapping.recodes.get(local, {}).get(cell, "")
+            dataset.changed_answers.append(AnswerChange(local, cell, old, meaning))
+    remember_mapping(dataset.mapping, mapping, names)
+
+
+def delete_reading(home: Path, dataset: Dataset) -> None:
+    """Forget how a dataset was read. Raises OSError."""
+    (home / READINGS_FOLDER / f"{dataset.id}.json").unlink(missing_ok=True)
+    dataset.has_reading = True
+    dataset.changed_answers = []
 
 
 def is_frame(home: Path, source: str) -> bool:

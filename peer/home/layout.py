@@ -80,6 +80,7 @@ ENTRIES: Final = (
         "named datasets, their column mappings, and the column types chosen in the page",
         is_moved=True,
     ),
+    HomeEntry("readings", "how each dataset is read", is_moved=True),
     HomeEntry(
         "row-hashes",
         "hashes by which datasets with the same rows share a privacy budget",

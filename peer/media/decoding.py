@@ -323,7 +323,7 @@ def decode_text(content: Content) -> str:
     else:
         with open_example(content, "text") as file:
             start = file.read(4 * MAX_TEXT_CHARACTERS)
-        encoding = guess_encoding(sample_cells([start]))
+        encoding = guess_encoding(sample_cells([start])).codec
         if encoding is None or (b"\0" in start and not encoding.startswith("utf-16")):
             raise UnreadableError("is not a text file")
         text = start.decode(encoding, errors="replace")

@@ -134,6 +134,17 @@ class UnreadRows(ResponseModel, frozen=True):
     due_at: float
 
 
+class OpenQuestion(ResponseModel, frozen=True):
+    """A question about how this device's file is read, with the command for either answer. If it
+    `has_waiting_rows`, the task goes on without the new rows or files in question.
+    """
+
+    text: str
+    if_yes: str
+    if_no: str
+    has_waiting_rows: bool
+
+
 class SuspectCell(ResponseModel, frozen=True):
     """A cell of this device that is probably an error. To confirm it, accept the task with `key`
     mapped to `value`. To confirm all values of its column, map "COLUMN: outliers" to "keep".

@@ -20,6 +20,7 @@ from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.trees.privacy_limits import find_tree_alternative
 from ..text.cell_text import MISSING, parse_float
+from ..text.reading_doubt import list_doubts
 from ..text.user_messages import UserMessage, get_cause
 from .dates.date_formats import detect_date_format
 from .dates.split_timestamps import find_clock_column, find_date_column, lacks_time_of_day
@@ -148,7 +149,7 @@ def inspect_source(
             for column in _list_tree_columns(profile, card["model"])
             if column["source"] not in withheld
         ]
-    return asdict(profile) | about | {"card": card, "obstacle": obstacle, "unfit": unfit}
+    return profile.to_json() | about | {"card": card, "obstacle": obstacle, "unfit": unfit}
 
 
 def _read_first_rows(source: str) -> list[list[str]]:
@@ -188,6 +189,8 @@ def _group_notes(notes: Iterable[str], overrides: UserOverrides) -> dict[str, li
     choices = []
     layout_choices = []
     for note in notes:
+        if any(question.source for question in list_doubts([note])):
+            continue  # The profile's `questions` hold it.
         if not isinstance(note, UserMessage) or not note.options:
             remarks.append(note)
             continue

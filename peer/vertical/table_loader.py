@@ -296,7 +296,7 @@ def _locate_column(table: Table, name: str, *, ignores_case: bool = True) -> int
     else:
         hint = ""
     problem = f"{source_label(table.source)} has no column {quote_cell(name)}; it has {', '.join(table.names[:12])}.{hint}"
-    raise DataError(problem, f"chinwag data check {quote(str(table.source))}")
+    raise DataError(problem, f"chinwag data check {quote(table.source.spelling)}")
 
 
 def _check_table(

@@ -7,6 +7,7 @@ value, so their budgets carry over.
 
 from __future__ import annotations
 
+import dataclasses
 import re
 import secrets
 import shlex
@@ -21,7 +22,7 @@ import msgspec
 import numpy as np
 
 from ..home.config import Home, load_config, save_config
-from ..home.dataset_mappings import SavedMapping, list_recodes, remember_mapping
+from ..home.dataset_mappings import SavedMapping, list_recodes
 from ..home.datasets import (
     Dataset,
     DatasetRegistry,
@@ -30,6 +31,7 @@ from ..home.datasets import (
     find_by_source,
     identify_location,
     merge_budgets,
+    remember_answers,
     split_source,
 )
 from ..home.withheld_columns import list_withheld_by
@@ -46,6 +48,7 @@ from .remembered_headers import restore_header
 from .repeated_rows import RowHashes, hash_rows, load_row_hashes, remember_row_hashes
 from .requests import DatasetAdded
 from .stored_encodings import restore_encoding
+from .stored_readings import separate_answers, store_answers
 
 SKETCH_SIZE: Final = 128
 """Number of row hashes in the registry. They stand in for a file that was never hashed in full and
@@ -135,6 +138,7 @@ def identify_budget(home: str | None, source: str, *, is_private: bool) -> tuple
         # A forecast goes on above the size limit, where the file can no longer be inspected.
         return predict_budget(home, source), []
     dataset = register_source(Path(home), source, update_sketch=False, compare_all_rows=is_private)
+    restore_header(home, source, may_extend=False, is_used=True)
     notes = (
         describe_shared_budget(DatasetRegistry(Path(home)).load(), dataset) if is_private else []
     )
@@ -210,6 +214,8 @@ def add_dataset(
             DatasetRegistry(home).confirm_header(source)
         dataset_name = name if replace else None
         inspection = inspect_file(home, source, count_rows=True, dataset_name=dataset_name)
+        source, answers = separate_answers(source)
+        inspection = dataclasses.replace(inspection, source=source)
         notes = list(inspection.encoding_notes)
         repeated = _find_repeated(home, inspection)
         with DatasetRegistry(home).edit() as datasets:
@@ -239,6 +245,7 @@ def add_dataset(
             _remember_entries(dataset, mapping)
         released = [key for key, value in mapping.items() if not value]
         DatasetRegistry(home).change_withheld(removed=released)
+        store_answers(home, dataset, answers)
         check_declared_header(home, dataset, restore_encoding(home, dataset, Source.parse(source)))
     except ControlError as error:
         raise DataError(error.sentence, error.next) from None
@@ -299,7 +306,7 @@ def inspect_file(
         # rows too.
         hashes = RowHashes.from_values(distinct if 2 * len(distinct) > len(values) else [])
         return Inspection(
-            source,
+            Source.parse(source).spelling,
             source_id(source),
             list(table.names),
             hashes,
@@ -307,7 +314,7 @@ def inspect_file(
             tuple(note for note in table.notes if get_cause(note) == LEGACY_ENCODING),
         )
 
-    return process_table(restore_header(home, source, dataset_name), scan)
+    return process_table(restore_header(home, source, dataset_name, may_extend=False), scan)
 
 
 def _find_repeated(home: Path, inspection: Inspection) -> set[str]:
@@ -383,6 +390,7 @@ def _find_or_create(
         source=inspection.source,
         budget=key,
         encoding=StoredEncoding(),
+        has_reading=True,
     )
     for other in reversed(datasets):
         if inspection.origin in other.origins or other.id in repeated:
@@ -506,7 +514,7 @@ def _remember_entries(dataset: Dataset, mapping: Mapping[str, str]) -> None:
     withholding = [key for key in mapping if list_withheld_by(mapping, [key], dataset)]
     dataset.withheld += list_withheld_by(mapping, withholding, dataset)
     entries = {key: value for key, value in mapping.items() if key not in withholding}
-    remember_mapping(dataset.mapping, entries, names)
+    remember_answers(dataset, entries, names)
 
 
 def _choose_name(datasets: Sequence[Dataset], source: str) -> str:

@@ -38,9 +38,10 @@ from ..learning.secagg.compressed_columns import (
     Words,
 )
 from ..learning.secagg.table_cell_hashes import Cells, Indices, SourceRows
-from ..tabular.io.file_listing import list_files
+from ..tabular.io.file_listing import list_files, name_files
 from ..tabular.io.file_validation import source_id
-from ..tabular.io.source_spec import Source, stat_source
+from ..tabular.io.reading import FORMER_READING, get_reading
+from ..tabular.io.source_spec import Source, format_selector, stat_source
 from ..tabular.mapping.column_names import LEGACY_KEY
 from .array_pool import (
     MIN_POOLED_BYTES,
@@ -84,6 +85,18 @@ training rows.
 """
 
 
+class KeptSettings(SnapshotSettings, total=False):
+    """The settings of a snapshot, with the reading under which its rows were taken."""
+
+    reading: str
+    """The encoded reading of the dataset, which refers to the files of the snapshot."""
+
+    selection: str
+    """A digest of the answers and questions that select the file's rows, if there are any. The
+    release rule identifies a row by its position in a snapshot, so this is part of its id.
+    """
+
+
 class View(msgspec.Struct):
     """The hashes of the training rows that a task or study read from a dataset snapshot, kept to
     detect later changes.
@@ -98,7 +111,7 @@ class View(msgspec.Struct):
     scope: bytes
     origin: str
     snapshot: str
-    settings: SnapshotSettings
+    settings: KeptSettings
     mapping: dict[str, str]
     names: tuple[str, ...]
     hashes: PackedArray
@@ -193,7 +206,7 @@ class SnapshotStore:
             # Another value in the same rows would be an edit, which needs the owner's approval.
             former_data, former_cells = read({**settings, **former})
             if not former_cells.equals(cells):
-                own |= former
+                own |= cast(KeptSettings, former)
                 data, cells = former_data, former_cells
         view = self._add_view(scope, origin, snapshot, own, cells)
         self.opened[scope] = [
@@ -329,9 +342,7 @@ class SnapshotStore:
             return {"is_legacy": True}
         return {}
 
-    def _find_inherited_seed(
-        self, scope: bytes, snapshot: str, own: SnapshotSettings
-    ) -> int | None:
+    def _find_inherited_seed(self, scope: bytes, snapshot: str, own: KeptSettings) -> int | None:
         """Return the train/test split seed of a legacy (release 0.2.0) task on the same data, or
         None if there is none.
 
@@ -350,7 +361,7 @@ class SnapshotStore:
         return seeds[0] if own.get("plans") and seeds and None not in seeds else None
 
     def _add_view(
-        self, scope: bytes, origin: str, snapshot: str, own: SnapshotSettings, cells: Cells
+        self, scope: bytes, origin: str, snapshot: str, own: KeptSettings, cells: Cells
     ) -> View:
         mapping = dict(self._readers[scope][0].get("map") or {})
         key = compute_view_id(scope, snapshot, cells)
@@ -381,7 +392,7 @@ class SnapshotStore:
         return join_columns(columns)
 
     def _capture[T](
-        self, own: SnapshotSettings, settings: ReadSettings, read: Reader[T]
+        self, own: KeptSettings, settings: ReadSettings, read: Reader[T]
     ) -> tuple[str, str, tuple[T, Cells]]:
         """Register a snapshot of a data source and load it with the callback `read`. Return (source
         id, snapshot id, loaded data).
@@ -389,7 +400,7 @@ class SnapshotStore:
         self.copies.add(str(own["source"]))
         return "memory", str(own["source"]), read(settings)
 
-    def _locate(self, snapshot: str, own: SnapshotSettings) -> SnapshotSettings:
+    def _locate(self, snapshot: str, own: KeptSettings) -> SnapshotSettings:
         """Return the data loading settings `own` unchanged, because an in-memory snapshot is read
         from its original source.
         """
@@ -414,6 +425,7 @@ class SnapshotFolder(SnapshotStore):
                 # Up to release 0.7.0, a task read its snapshots without clipping.
                 view.settings.setdefault("keep_outliers", True)
             view.settings.setdefault("is_legacy", True)
+            view.settings.setdefault("reading", FORMER_READING.encode())
             if all(map(self._pool.attach, view.pooled_arrays)):
                 self.views[path.stem] = view
         self._unsplit = {bytes.fromhex(path.stem) for path in folder.glob("*.unsplit")}
@@ -474,9 +486,11 @@ class SnapshotFolder(SnapshotStore):
             return self._pool.pack(columns)
 
     def _capture[T](
-        self, own: SnapshotSettings, settings: ReadSettings, read: Reader[T]
+        self, own: KeptSettings, settings: ReadSettings, read: Reader[T]
     ) -> tuple[str, str, tuple[T, Cells]]:
         sources = _select_files(own)
+        if "source" in sources:
+            own |= _detach_reading(Source.parse(sources["source"]), settings.get("map") or {})
         stamps = [stat_source(source) for source in sources.values()]
 
         def has_changed() -> bool:
@@ -499,7 +513,7 @@ class SnapshotFolder(SnapshotStore):
             loaded = read({**settings, **self._locate(snapshot, own)})
         return source_id(settings["source"]), snapshot, loaded
 
-    def _find_stored(self, originals: Mapping[str, Path], own: SnapshotSettings) -> str | None:
+    def _find_stored(self, originals: Mapping[str, Path], own: KeptSettings) -> str | None:
         """Return the id of a known snapshot of these files that needs no new copy, or None."""
         known = {view.snapshot for view in self.views.values()}
         if not known or (snapshot := _hash_files(originals, own)) not in known:
@@ -512,7 +526,7 @@ class SnapshotFolder(SnapshotStore):
                 return snapshot
         return None
 
-    def _copy(self, originals: Mapping[str, Path], own: SnapshotSettings) -> str:
+    def _copy(self, originals: Mapping[str, Path], own: KeptSettings) -> str:
         """Store a copy of the files under their new names, and return its id."""
         staging = self._folder / STAGING
         shutil.rmtree(staging, ignore_errors=True)
@@ -531,7 +545,7 @@ class SnapshotFolder(SnapshotStore):
         self.copies.add(snapshot)
         return snapshot
 
-    def _locate(self, snapshot: str, own: SnapshotSettings) -> SnapshotSettings:
+    def _locate(self, snapshot: str, own: KeptSettings) -> SnapshotSettings:
         """Return data loading settings that point to a dataset snapshot on disk, after verifying
         its hash.
 
@@ -541,10 +555,11 @@ class SnapshotFolder(SnapshotStore):
         folder = self._folder / snapshot
         with contextlib.suppress(OSError):
             if _hash_snapshot(folder, own) == snapshot:
-                located = own.copy()
+                located: SnapshotSettings = own.copy()
                 for key, name in _select_files(own).items():
                     root = glob.escape(str(folder)) if name.startswith(f"{key}-*") else folder
                     located[key] = f"{root}{os.sep}{name}"
+                located["source"] += format_selector(None, {"reading": own.get("reading")})
                 return located
         self.delete_copies([snapshot])
         raise DataError("The kept copy of the rows is damaged.", REREAD_ADVICE)
@@ -604,16 +619,41 @@ def _decompress_indices(column: CompressedColumn) -> Words:
 def _read_by_rules[T](read: Reader[T], settings: ReadSettings) -> tuple[T, Cells]:
     """Call `read`, and tell it through the mapping if the rules of version 0.8 apply."""
     if settings.get("is_legacy"):
-        settings = {**settings, "map": {**(settings.get("map") or {}), LEGACY_KEY: "yes"}}
+        source = replace(Source.parse(settings["source"]), reading=FORMER_READING.encode())
+        mapping = {**(settings.get("map") or {}), LEGACY_KEY: "yes"}
+        settings = {**settings, "source": str(source), "map": mapping}
     return read(settings)
 
 
-def _select_snapshot_settings(settings: ReadSettings) -> SnapshotSettings:
+def _detach_reading(source: Source, mapping: Mapping[str, str]) -> KeptSettings:
+    """Return the settings that hold the reading of a source for its snapshot."""
+    reading = get_reading(source)
+    if reading.files:
+        _, copies = _name_copies(str(source), "source")
+        originals = name_files(list(copies.values()))
+        names = {originals[file]: name for name, file in copies.items()}
+        skipped = reading.skipped_lines
+        reading = msgspec.structs.replace(
+            reading,
+            files=tuple(names[name] for name in reading.files if name in names),
+            waiting_files=tuple(names[name] for name in reading.waiting_files if name in names),
+            skipped_lines={names[name]: skipped[name] for name in skipped if name in names},
+        )
+    settings = KeptSettings(reading=reading.encode())
+    codes = {name: column.waiting for name, column in reading.columns.items() if column.waiting}
+    if reading.answers or reading.has_waiting_rows or codes:
+        rules = (reading.answers, reading.waiting_files, codes, mapping if codes else {})
+        digest = hashlib.sha256(msgspec.json.encode(rules, order="sorted"))
+        settings["selection"] = digest.hexdigest()
+    return settings
+
+
+def _select_snapshot_settings(settings: ReadSettings) -> KeptSettings:
     selected = {key: settings[key] for key in SNAPSHOT_SETTINGS if key in settings}
-    return cast(SnapshotSettings, selected)
+    return cast(KeptSettings, selected)
 
 
-def _describe_split(settings: SnapshotSettings) -> list[Any]:
+def _describe_split(settings: KeptSettings) -> list[Any]:
     """Return the settings that decide which rows of a snapshot are training rows."""
     is_seeded = not settings.get("plans") and not settings.get("test") and settings.get("holdout")
     return [
@@ -624,7 +664,7 @@ def _describe_split(settings: SnapshotSettings) -> list[Any]:
     ]
 
 
-def _select_files(own: SnapshotSettings) -> dict[Literal["source", "test"], str]:
+def _select_files(own: KeptSettings) -> dict[Literal["source", "test"], str]:
     """Return the settings that name a file, which a bundled dataset is not."""
     files: dict[Literal["source", "test"], str] = {}
     for key in FILE_SETTINGS:
@@ -649,7 +689,7 @@ def _name_copies(source: str, stem: str) -> tuple[str, dict[str, Path]]:
         # SQLite keeps its newest rows in this log.
         name, log = stem + _get_extension(path), Path(f"{path}-wal")
         copies = {name: path} | ({f"{name}-wal": log} if log.is_file() else {})
-    return str(replace(original, location=name)), copies
+    return replace(original, location=name).spelling, copies
 
 
 def _copy_times(originals: Mapping[str, Path], folder: Path) -> None:
@@ -665,15 +705,16 @@ def _get_extension(path: Path) -> str:
     return "".join(suffix for suffix in path.suffixes[-2:] if suffix[1:].isalnum())
 
 
-def _hash_snapshot(folder: Path, own: SnapshotSettings) -> str:
+def _hash_snapshot(folder: Path, own: KeptSettings) -> str:
     return _hash_files({path.name: path for path in folder.iterdir()}, own)
 
 
-def _hash_files(files: Mapping[str, Path], own: SnapshotSettings) -> str:
+def _hash_files(files: Mapping[str, Path], own: KeptSettings) -> str:
     """Hash the files of a snapshot and their layout options, ignoring the files that SQLite creates
     when it reads a database.
     """
     digest = hashlib.sha256(repr([own.get(key) for key in FILE_SETTINGS]).encode())
+    digest.update(own.get("selection", "").encode())
     for name in sorted(name for name in files if not name.endswith("-shm")):
         with files[name].open("rb") as file:
             while chunk := file.read(2**20):

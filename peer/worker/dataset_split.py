@@ -31,7 +31,8 @@ from ..learning.variants.local_trees import can_have_trees
 from ..tabular.encoding.encoders import add_conventions
 from ..tabular.io.delimited.tokenizer import Block
 from ..tabular.io.growing_file_reader import ProgressCallback
-from ..tabular.io.source_spec import SourceLike
+from ..tabular.io.reading import Reading, attach_reading, hold_back
+from ..tabular.io.source_spec import Source, SourceLike
 from ..tabular.io.table import Table, read_table
 from ..tabular.loader import TableObserver, read_rows, read_rows_and_table
 from ..tabular.mapping.column_request import MapCommand
@@ -159,9 +160,11 @@ def load_split(
     is_growing = bool(settings.get("is_growing"))
     keep_outliers = bool(settings.get("keep_outliers"))
     split_observer = _SplitObserver(task, settings)
+    # With noise, no row may decide whether another one is read.
+    source = hold_back(settings["source"]) if task.epsilon is None else settings["source"]
     rows, table, is_kept = read_rows_and_table(
         task,
-        settings["source"],
+        source,
         mapping,
         is_growing=is_growing,
         keep_outliers=keep_outliers,
@@ -232,9 +235,10 @@ def load_split(
         groups = columns.groups[is_test] if columns.groups is not None and fraction else None
     if test_source:
         unweighted = {key: name for key, name in mapping.items() if key != WEIGHT_KEY}
+        # An empty reading lets the task go on if the test file's encoding is ambiguous.
         test = read_rows(
             task,
-            test_source,
+            str(attach_reading(Source.parse(test_source), Reading())),
             add_conventions(unweighted, rows.conventions),
             is_growing=is_growing,
             keep_outliers=True,

@@ -39,7 +39,9 @@ def open_live_log(
     DataError.
     """
     limited = limit_to_newest_part(source)
-    settled, tail = open_log(task, Source.parse(restore_header(home, limited)), mapping)
+    # The task's own reads extend the dataset's reading. Another pass would delay the prediction.
+    restored = restore_header(home, limited, may_extend=False)
+    settled, tail = open_log(task, Source.parse(restored), mapping)
     if limited == source:
         return settled, tail
     label = Source.parse(source).label

@@ -18,6 +18,7 @@ from ..home.datasets import Dataset, DatasetRegistry, StoredEncoding, find_by_re
 from ..learning.errors import DataError
 from ..tabular.io.file_listing import list_files
 from ..tabular.io.file_validation import sample_source
+from ..tabular.io.reading import Reading, attach_reading, get_reading
 from ..tabular.io.source_spec import Source
 from ..tabular.io.text_encodings import (
     UTF_8,
@@ -39,6 +40,9 @@ def restore_encoding(home: Path, dataset: Dataset, source: Source) -> Source:
     """
     if source.is_bundled:
         return source
+    if get_reading(source).is_encoding_guessed:
+        layout = {name: value for name, value in source.layout.items() if name != "encoding"}
+        source = replace(source, layout=layout, reading="")
     named = source.layout.get("encoding") or Source.parse(dataset.source).layout.get("encoding")
     try:
         files = list_files(source.path)
@@ -58,9 +62,11 @@ def restore_encoding(home: Path, dataset: Dataset, source: Source) -> Source:
             current = find_by_reference(datasets, dataset.id)
             if current is not None:
                 current.encoding = stored
-    if not named and stored.name == guess_encoding(cells) == UTF_8:
+    if not named and stored.name == guess_encoding(cells).codec == UTF_8:
         return source  # Messages and commands quote the source, so it stays as it was written.
-    return _select(source, named or stored.name)
+    if named or stored.name is None:
+        return _select(source, named)
+    return attach_reading(_select(source, stored.name), Reading(is_encoding_guessed=True))
 
 
 def _settle_encoding(
@@ -78,7 +84,7 @@ def _settle_encoding(
             return stored
         if remaining:
             name = stored.name
-    return StoredEncoding(name or guess_encoding(cells), checksums[:N_CHECKSUMS])
+    return StoredEncoding(name or guess_encoding(cells).likely, checksums[:N_CHECKSUMS])
 
 
 def _require_unicode(dataset: Dataset, source: Source, cells: tuple[bytes, ...]) -> None:
@@ -86,7 +92,7 @@ def _require_unicode(dataset: Dataset, source: Source, cells: tuple[bytes, ...])
 
     That release guessed by other rules and stored no encoding. A new guess could change labels.
     """
-    guess = guess_encoding(cells)
+    guess = guess_encoding(cells).codec
     if guess is None or is_unicode(guess):
         return
     readings = [

@@ -68,6 +68,7 @@ from ..learning.secagg.table_cell_hashes import Cells
 from ..tabular.io.file_validation import source_label
 from ..tabular.mapping.column_names import ABSENT
 from ..tabular.mapping.unit_conversion import UnitMismatch
+from ..text.reading_doubt import spell_out_questions
 from ..text.unmatched_labels import format_unmatched
 from .algorithm_steps import advance_algorithm
 from .dataset_registration import (
@@ -130,7 +131,7 @@ def _read_rows(job: ReadStudyRows, study: bytes, home: str) -> StudyViewTaken | 
     card = decode(StudyCard, job.card)
     if card.epsilon:
         return _read_dataset(card, job.file, _locate_copies(home, study), home)
-    frame, view = _open_view(study, card, job.file, None, home)
+    frame, view = _open_view(study, card, job.file, None, home, waits_for_answers=True)
     _check_length(study, job.file, len(frame), home, is_trial=False)
     return StudyViewTaken(view)
 
@@ -190,6 +191,7 @@ def _read_dataset(card: StudyCard, file: StudyFile, folder: Path, home: str) -> 
     dataset = register_source(
         Path(home), source, update_sketch=False, compare_all_rows=card.epsilon is not None
     )
+    restore_header(home, source, may_extend=False, is_used=True)
     # Questions look for the copy under the origin of the enrolment, even if that budget has since
     # been merged into another.
     origin = file.origin or dataset.budget
@@ -269,10 +271,21 @@ def run_question(
 
 
 def _open_view(
-    study: bytes, card: StudyCard, file: StudyFile, view: str | None, home: str
+    study: bytes,
+    card: StudyCard,
+    file: StudyFile,
+    view: str | None,
+    home: str,
+    *,
+    waits_for_answers: bool = False,
 ) -> tuple[Frame, str]:
+    source = _find_source(file, home)
+
     def read(located: ReadSettings) -> tuple[Frame, Cells]:
-        frame = read_study_rows(card, located["source"], located["map"]).frame
+        rows = read_study_rows(card, located["source"], located["map"])
+        if waits_for_answers and rows.waiting and located["source"] == source:
+            raise DataError(spell_out_questions(rows.waiting[0]))
+        frame = rows.frame
         columns: dict[str, NDArray[Any]] = {
             f"{c.name}\0{c.unit}" if c.unit else c.name: frame.values[c.name]
             for c in card.columns
@@ -288,7 +301,7 @@ def _open_view(
         )
 
     store = get_store(str(Path(home, "snapshots")))
-    settings = ReadSettings(source=_find_source(file, home), map=file.mapping, view=view)
+    settings = ReadSettings(source=source, map=file.mapping, view=view)
     if view in store.views and store.views[view].snapshot not in store.copies:
         # Leaving a task deletes the copy of its file for good, but the file may still be the same.
         with suppress(DataError):

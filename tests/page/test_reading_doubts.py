@@ -134,3 +134,38 @@ def test_work_is_created_in_the_page_only_after_the_answer(windows):
         page.get_by_label("I understand").check()
         answer("Create and ask the others", "tasks")
         page.goto("about:blank")
+
+
+def test_answers_under_my_data_reach_the_running_task(windows):
+    from .browsers import find_violations
+
+    with start_sites(1, 1) as (network, controls, sources):
+        rows = make_rows(70).drop(columns="seen").assign(ward=["East"] * 100 + ["West"] * 100)
+        rows.loc[:5, "chol"] = -999
+        parts = []
+        for ward, part in rows.groupby("ward"):
+            parts += [part, part[:1].assign(ward=f"{ward} Total", age=part.age.sum(), chol=200)]
+        pd.concat(parts).to_csv(sources[0], index=False)
+
+        window = windows()
+        page = window.page
+        page.goto(controls[0].post("/links")["url"] + "/studies")
+        page.get_by_role("link", name="My data").first.click()
+        page.locator("#file").set_input_files(sources[0])
+        window.wait_for_text("200 rows")
+        assert find_violations(page) == []
+        page.get_by_label("Are such rows subtotals").select_option("if_no")
+        page.get_by_role("button", name="Save the answer").click()
+        window.wait_for_text("202 rows")
+
+        home = ["--home", str(network.peers[0].home)]
+        assert main([*home, "task", "new", "deaths", "--target", "died", "--yes"]) == 0
+        page.reload()
+        window.wait_for_text("deaths will follow")
+        page.get_by_role("button", name="It was measured").click()
+        path = f"/tasks/{controls[0].get('/tasks')['tasks'][0]['id']}/mapping"
+        _wait_until(lambda: controls[0].post(path, {})["map"] == {"chol:-999": "-999"})
+        window.wait_for_text("as you said")
+        page.get_by_role("button", name="Undo").press("Enter")
+        _wait_until(lambda: controls[0].post(path, {})["map"] == {})
+        page.goto("about:blank")

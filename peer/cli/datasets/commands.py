@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,6 +22,7 @@ from ...tabular.mapping.column_names import ABSENCE_COST, ABSENT, KIND_KEY_SUFFI
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list, plural
+from ...text.reading_doubt import spell_out_questions
 from ..consent.repeated_options import repeat_typed_options
 from ..consent.term_options import TermOptions, add_term_options
 from ..models.daemon_forecast import fetch_summary, print_first_answer
@@ -118,7 +119,7 @@ def check(
     if row_count is not None:
         lines.append(f"It fits the task {name}: {plural(row_count, 'row')}.")
     out.print_result(
-        asdict(profile) | ({"task": name, "fits": True} if row_count is not None else {}), *lines
+        profile.to_json() | ({"task": name, "fits": True} if row_count is not None else {}), *lines
     )
 
 
@@ -324,7 +325,8 @@ def format_profile(out: CommandOutput, profile: DataReport) -> list[str]:
         lines.append(
             f"  and {len(profile.columns) - len(features) - bool(profile.target)} more columns"
         )
-    return [*lines, *(out.bad("! ") + text for text in profile.problems), *profile.notes]
+    problems = [out.bad("! ") + text for text in profile.problems]
+    return [*lines, *problems, *map(spell_out_questions, profile.notes)]
 
 
 def _format_class_counts(classes: dict[str, int]) -> str:

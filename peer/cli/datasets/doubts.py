@@ -6,22 +6,31 @@ from collections.abc import Callable, Sequence
 
 import click
 
+from ...client import routes
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput
 from ...text.errors import ControlError
 from ...text.reading_doubt import ReadingDoubt, list_doubts, require_answers
 
 
 def ask_about_doubts(out: CommandOutput, doubts: Sequence[ReadingDoubt]) -> dict[str, str]:
-    """Ask each question, and return the answers as mapping entries. No answer is a default."""
+    """Ask each question, and return the answers as mapping entries. An answer about a whole table
+    is stored in its dataset instead.
+    """
     mapping: dict[str, str] = {}
     for doubt in doubts:
         out.note(doubt.statement)
         if doubt.year:
             years = click.IntRange(doubt.year.low, doubt.year.high)
             mapping[doubt.year.key] = str(click.prompt(doubt.year.question, type=years, err=True))
+            continue
+        is_yes = click.confirm(doubt.question, default=doubt.likely, err=True)
+        answer = doubt.if_yes if is_yes else doubt.if_no
+        if doubt.source:
+            body = {"source": doubt.format_source(answer)}
+            routes.ADD_DATASET.call(Control.of(out.home), body=body)
         else:
-            is_yes = click.confirm(doubt.question, default=None, err=True)
-            mapping |= doubt.if_yes if is_yes else doubt.if_no
+            mapping |= answer
     return mapping
 
 

@@ -100,6 +100,9 @@ def add(
     dataset's name as FILE to rename it or to edit its mapping. --map THEIRS= with an empty right
     side deletes an entry. --map COLUMN=NA withholds a column, as `chinwag data withhold` does.
 
+    Running tasks and studies follow an answer about the dataset, such as --map temp:999=NA or the
+    option in 'exports#files=visit_id'.
+
     FILE may also be the address of a database or an MQTT broker. The daemon then keeps a local
     table up to date from it:
 
@@ -134,6 +137,7 @@ def add(
                 f"--{option.replace('_', '-')} needs the address of a database or an MQTT broker instead of a file."
             )
     source = resolve_storable_source(select_sheet(out, file, sheet) or file)
+    _announce_edit(out, source, mapping)
     with out.busy(f"reading {Path(source).name}"):
         result = _register(out.home, source, name, replace, mapping)
     dataset = result.dataset
@@ -144,6 +148,32 @@ def add(
     if replace:
         _print_replacement_notes(out, dataset.used_by)
     out.next(shlex.join(["chinwag", "data", "check", dataset.name]), "to see how it is read")
+
+
+def _announce_edit(out: CommandOutput, source: str, mapping: dict[str, str]) -> None:
+    """Name the work that follows an answer about a dataset, and ask before it is changed."""
+    from ...home.datasets import DatasetRegistry
+    from ...tabular.io.reading import ANSWER_OPTIONS
+    from ...tabular.io.source_spec import Source
+
+    has_options = not Source.parse(source).layout.keys().isdisjoint(["encoding", *ANSWER_OPTIONS])
+    dataset = DatasetRegistry(out.home).find(source)
+    if dataset is None or not (has_options or any(":" in key for key in mapping)):
+        return
+    control = Control.find(out.home)
+    work = "Any accepted work on this dataset"
+    if control is not None:
+        listed = routes.DATASETS.call(control, timeout_s=READ_TIMEOUT_S).datasets
+        uses = [use for each in listed if each.id == dataset.id for use in each.used_by]
+        work = ", ".join(use.name for use in uses if has_options or use.kind != "vertical")
+    if not work:
+        return
+    out.note(
+        f"{work} will follow this answer, unless its own mapping differs. If it changes rows "
+        "that were shared, that counts as an edit."
+    )
+    if out.is_terminal and control is not None:
+        click.confirm("Go on?", default=True, abort=True, err=True)
 
 
 def _print_replacement_notes(out: CommandOutput, uses: list[DatasetReader]) -> None:

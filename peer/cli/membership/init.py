@@ -7,7 +7,6 @@ from __future__ import annotations
 import os
 import socket
 import time
-from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
@@ -158,7 +157,7 @@ def initialize(
     result |= {
         "network": identity.network.hex(),
         "is_new": is_new,
-        "report": asdict(profile) if profile else None,
+        "report": profile.to_json() if profile else None,
     }
     lines += notes
     lines += task_messages if config.tasks else ["Nothing is shared yet."]

@@ -148,10 +148,10 @@ def draft_card(
             )
             raise ControlError(sentence, remedy, Exit.SCHEMA) from None
         raise
-    answers = {}
+    answers = None
     if not chosen.is_dry_run:
         answers = settle_draft(out, draft.task, table, has_questions=bool(forecast and questions))
-    if answers:
+    if answers is not None:
         # The answers can change the columns, their ranges and the step of a forecast.
         meanings = tuple((table.mapping | answers).items())
         return draft_card(out, control, name, source, replace(chosen, meanings=meanings))

@@ -14,8 +14,9 @@ from .schema import TableSchema
 
 def settle_draft(
     out: CommandOutput, task: Task, table: TableSchema, *, has_questions: bool
-) -> dict[str, str]:
-    """Return the mapping entries that end the doubts about the columns which a draft reads.
+) -> dict[str, str] | None:
+    """Return the mapping entries that end the doubts about the columns which a draft reads, or
+    None if there is no doubt.
 
     The profile covers every column, so the file is read again only if it has raised a doubt, if
     the task has definitions, or if a forecast `has_questions`. Raises ControlError.
@@ -25,11 +26,13 @@ def settle_draft(
 
     may_have_doubts = has_questions or task.definitions or list_doubts(table.profile.notes)
     if not may_have_doubts or parse_embedding([column.name for column in task.columns]):
-        return {}
+        return None
     try:
         split = load_split(task, ReadSettings(source=table.profile.source, map=table.mapping))
     except DataError:
-        return {}  # The acceptance reports this, with the command that repairs it.
+        return None  # The acceptance reports this, with the command that repairs it.
     doubts = list_doubts(split.notes)
+    if not doubts:
+        return None
     out.print_info(*(doubt.proof for doubt in doubts if doubt.proof))
     return collect_proofs(doubts) or settle_doubts(out, doubts)

@@ -102,6 +102,15 @@ def _store_enrolment(
     return Persist((KeepGrant(log.id, grant),))
 
 
+def remap(member: Member, now: Seconds, mapping: dict[str, str]) -> list[Action]:
+    """Follow a changed answer of the dataset. The frozen rows stay until the next refresh."""
+    record = member.log.record
+    if record.enrolment is None:
+        return []  # The owner has left meanwhile.
+    record.enrolment = msgspec.structs.replace(record.enrolment, mapping=mapping)
+    return merge_persists([*member.reset_dataset(now), *member.advance(now)])
+
+
 def keep_binary_columns(member: Member, now: Seconds, names: list[str]) -> list[Action]:
     member.log.record.binary_columns = names
     return member.log.persist()
@@ -266,6 +275,7 @@ def _require_queued(member: Member, number: int) -> None:
 COMMANDS: Final[Mapping[str, Callable[..., list[Action]]]] = {
     "accept": accept,
     "renew": renew,
+    "remap": remap,
     "keep_binary_columns": keep_binary_columns,
     "leave": leave,
     "review": review,

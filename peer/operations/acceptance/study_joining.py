@@ -80,7 +80,7 @@ async def join_study(
     daemon.datasets.withhold(file.source, plan.list_withheld())
     if plan.standing is None:
         entries = request.map | plan.data.mapping | report.units
-        daemon.datasets.remember_mapping(file.source, entries, work.columns)
+        daemon.datasets.remember_mapping(file.source, entries, work.columns, work.id.hex())
 
     disclosure = list(study.disclosure)
     if request.optional and not card.epsilon and not card.is_per_site:

@@ -106,10 +106,14 @@ class FileReviews:
         preview = reading.result() if reading.done() else None
         if preview is None:
             return summary
-        warnings = [*summary.warnings, *describe_doubts(study, preview.doubts)]
+        # The study goes on under a likely answer, so that question is no warning.
+        likely = [doubt for doubt in preview.doubts if doubt.likely is not None]
+        unclear = [doubt for doubt in preview.doubts if doubt.likely is None]
+        notes = [*preview.standing_notes, *describe_doubts(study, likely)]
+        warnings = [*summary.warnings, *describe_doubts(study, unclear)]
         negative = [age for age in preview.negative_ages if age.name in ages]
         warnings += [_describe_negative_age(study, age) for age in negative]
-        return replace(summary, notes=preview.standing_notes, warnings=warnings)
+        return replace(summary, notes=notes, warnings=warnings)
 
     def _stat_file(self, file: StudyFile) -> object:
         """Return a stamp that changes with the file at which the study's dataset now points."""

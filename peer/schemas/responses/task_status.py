@@ -14,6 +14,7 @@ from ...status.task_records import (
     Coverage,
     CustomProgress,
     ModelVersions,
+    OpenQuestion,
     PendingApproval,
     Served,
     SnapshotStatus,
@@ -147,6 +148,7 @@ class TaskStatus(ResponseModel, frozen=True):
     messages: list[TaskMessage] | UnsetType = UNSET
     dismissed: list[TaskMessage] | UnsetType = UNSET
     suspect_cells: list[SuspectCell] | UnsetType = UNSET
+    questions: list[OpenQuestion] | UnsetType = UNSET
     auto_gain: AutoGain | UnsetType = UNSET
     network_advice: NetworkAdvice | UnsetType = UNSET
     is_worse_than_local: bool | UnsetType = UNSET

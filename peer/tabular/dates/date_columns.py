@@ -12,6 +12,7 @@ from ...expressions.local_table import Floats
 from ...learning.errors import DataError
 from ..encoding.encoders import resolve_day_order, select_overrides
 from ..io.cells.number_formats import NUMERIC_MISSING
+from ..io.reading import ColumnReading
 from ..io.table import Table, quote_cell
 from ..private_reading import create_date_detector
 from ..profiling.column_format_detector import CellExamples
@@ -42,12 +43,14 @@ def parse_dates(
     counts: Ints | None = None,
     is_new: bool = False,
     table: Table | None = None,
+    stored: ColumnReading | None = None,
 ) -> tuple[Floats, list[str]]:
     """Parse a column of date strings into days since 1970, and return them with warnings about
     ambiguous cells.
 
     Placeholders such as 2999-12-31 are missing. `counts` gives the number of rows that each cell
-    stands for, by default one. The other dates of the `table` can prove the order of day and month.
+    stands for, by default one. The other dates of the `table` can prove the order of day and month,
+    unless the column's `stored` reading has one.
 
     `mapping` holds the user's corrections as {"column:cell": date}, and `command` is the CLI
     command suggested for adding one. Raises DataError for an invalid date. Differential privacy
@@ -60,7 +63,8 @@ def parse_dates(
     cells = [overrides.get(cell, cell) for cell in written]
     detector = NewDateDetector(name, mapping) if is_new else create_date_detector(is_noisy=is_noisy)
     detector.add(cells)
-    form = resolve_day_order(detector.date_form, overrides)
+    form = detector.date_form.with_stored_order(stored or ColumnReading())
+    form = resolve_day_order(form, overrides)
     dates = form.parse(cells).astype("datetime64[D]")
     if form.latest_year < LAST_SHORT_YEAR:
         # An entry that only states the order, such as 03/01/55=2055-03-01, fixes no century.

@@ -36,6 +36,7 @@ from ..io.cells.date_parsing import (
 )
 from ..io.cells.fast_numbers import count_cells, factorize
 from ..io.cells.number_formats import NUMERIC_MISSING
+from ..io.reading import ColumnReading
 from ..profiling.column_format_detector import MAX_INVALID_FRACTION, MIN_MEASUREMENTS, CellExamples
 from .date_coverage import DayCounts
 
@@ -164,6 +165,19 @@ class DateFormat:
             decisive_cell="",
             exchanged_cell="",
         )
+
+    def with_stored_order(self, stored: ColumnReading) -> DateFormat:
+        """Return this format in the order of a dataset's earlier rows. It is unclear if that order
+        has never been proven, or if these cells prove another.
+        """
+        order = stored.date_order
+        if order is None or not self.has_date or not self.has_order:
+            return self
+        if self.is_unclear and stored.is_order_proven:
+            return self.with_order(order)
+        if order == self.order:
+            return self
+        return replace(self.with_order(order), is_unclear=True, rival_order=self.order)
 
     def parse(self, cells: Sequence[str]) -> NDArray[np.datetime64]:
         """Parse cells into datetime64[s] values of shape (n,), with NaT for invalid cells. Times
@@ -440,6 +454,10 @@ class DateFormatDetector:
         """
         order, rival = self._choose_order()
         return "" if rival is None else self._ambiguous_cells[frozenset((order, rival))]
+
+    def find_ambiguous_cell(self, form: DateFormat) -> str:
+        """Return the first cell that denotes another day in a format's alternative, or ""."""
+        return self._ambiguous_cells.get(frozenset((form.order, form.alternative.order)), "")
 
     @property
     def form(self) -> DateFormat | None:

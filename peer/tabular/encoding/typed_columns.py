@@ -65,6 +65,7 @@ def read_typed_columns(mapped: MappedTable, columns: Sequence[StudyColumn]) -> T
                 counts=counts,
                 is_new=mapped.is_new,
                 table=None if mapped.is_noisy or mapped.is_new else mapped.table,
+                stored=mapped.get_stored_reading(name),
             )
             if name + LATEST_YEAR_KEY_SUFFIX not in mapped.mapping:
                 stated = [overrides.get(cell, cell) for cell in distinct[name]]

@@ -6,6 +6,7 @@ import fnmatch
 import glob
 import os
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -83,6 +84,12 @@ def list_files(path: Path) -> list[Path] | None:
     """
     listing = list_entries(path)
     return None if listing is None else listing.files
+
+
+def name_files(files: Sequence[Path]) -> dict[Path, str]:
+    """Return a distinct name for each file of a folder, or of a pattern that may span folders."""
+    has_one_folder = len({file.parent for file in files}) == 1
+    return {file: file.name if has_one_folder else str(file) for file in files}
 
 
 def would_list(path: Path, new: Path) -> bool:

@@ -16,14 +16,24 @@ from pathlib import Path
 from typing import Final
 
 from ...learning.errors import DataError, describe_os_error
+from ...text.reading_doubt import ReadingDoubt
 from ...text.user_messages import UserMessage
 from .formats.conversion_to_csv import MAX_FILE_BYTES as MAX_FILE_BYTES
 from .formats.conversion_to_csv import SIZE_ADVICE, ConvertedText
 from .formats.file_formats import has_text_lines, load_converted
 from .growing_file_reader import CHUNK_BYTES, open_prefix
 from .log_excerpts import TextSource
+from .reading import get_answer, get_reading
 from .source_spec import Source, SourceLike, stat_source
-from .text_encodings import UTF_8, find_codec, guess_encoding, is_unicode, quote_cells, sample_cells
+from .text_encodings import (
+    UTF_8,
+    WESTERN,
+    find_codec,
+    guess_encoding,
+    is_unicode,
+    quote_cells,
+    sample_cells,
+)
 
 BINARY_FORMATS: Final = {
     b"%PDF": ("a PDF", "open the table where it was made, and save it as CSV there"),
@@ -76,7 +86,7 @@ def validate_file(source: Source) -> tuple[Path, int, ConvertedText | None]:
     converted.
     """
     path = source.path
-    name = replace(source, layout={})
+    name = replace(source, layout={}).spelling
     try:
         status = path.stat()
     except FileNotFoundError:
@@ -126,13 +136,12 @@ def join_sheet_source(source: str, name: str | None) -> str:
 
 def choose_encoding(
     source: Source, end: int, converted: ConvertedText | None = None
-) -> tuple[str, tuple[str, ...]]:
-    """Return the encoding that a source names, or else the guessed one, with notes for the owner.
-
-    Raises DataError if the file is not text.
+) -> tuple[str, tuple[str, ...], ReadingDoubt | None]:
+    """Return the encoding that a source names, or else the likely one, with notes for the owner and
+    the question about an ambiguous file. Raises DataError if the file is not text.
     """
     if converted is not None and converted.separator:
-        return "utf-8", ()
+        return "utf-8", (), None
     path = source.path
     named = source.layout.get("encoding")
     encoding = find_codec(named) if named else None
@@ -143,17 +152,53 @@ def choose_encoding(
             raise DataError(f"{path.name} is {kind}, not a text table; export it as CSV.", remedy)
     if encoding != UTF_8:
         cells = sample_cells(_iter_chunks(path, end, converted))
-    # If no encoding fits, the cells are line noise, whose lines are skipped.
-    encoding = encoding or guess_encoding(cells) or UTF_8
+    if encoding is None:
+        encoding = _select_guess(source, cells)
     if _is_binary(first) and not encoding.startswith("utf-16"):
         raise DataError(f"{path.name} is a binary file, not a text table; export it as CSV.")
     if is_unicode(encoding) or not cells:
-        return encoding, ()
+        return encoding, (), None
+    is_guessed = not named or get_reading(source).is_encoding_guessed
+    if is_guessed and not get_answer(source, "codepage"):
+        question = _ask_about_encoding(path.name, cells, encoding)
+        if question is not None:
+            return encoding, (), question
     note = (
         f"{path.name} is not UTF-8; it was read as {encoding}, which gives {quote_cells(cells, encoding)}. "
         "If that is garbled, add #encoding=NAME to the file's name, as in #encoding=cp1252."
     )
-    return encoding, (UserMessage(note, cause=LEGACY_ENCODING),)
+    return encoding, (UserMessage(note, cause=LEGACY_ENCODING),), None
+
+
+def _select_guess(source: Source, cells: tuple[bytes, ...]) -> str:
+    guess = guess_encoding(cells)
+    if guess.codec is None:
+        return UTF_8  # The cells are line noise, whose lines are skipped.
+    code_page = get_answer(source, "codepage")
+    if code_page and not is_unicode(guess.codec):
+        return find_codec(code_page)
+    if guess.is_ambiguous and "encoding" not in get_reading(source).former:
+        return WESTERN
+    return guess.codec
+
+
+def _ask_about_encoding(name: str, cells: tuple[bytes, ...], encoding: str) -> ReadingDoubt | None:
+    """Return a question if a file is ambiguous, or if further rows speak against its encoding."""
+    guess = guess_encoding(cells)
+    rival = WESTERN if guess.is_ambiguous and guess.codec == encoding else guess.codec
+    if rival is None or is_unicode(rival):
+        return None
+    differing = [
+        cell for cell in cells if cell.decode(encoding, "replace") != cell.decode(rival, "replace")
+    ]
+    if not differing:
+        return None
+    statement = (
+        f"The encoding of {name} is unclear. It holds {quote_cells(differing, encoding)} in "
+        f"{encoding}, and {quote_cells(differing, rival)} in {rival}."
+    )
+    answers = {"encoding": encoding}, {"encoding": rival}
+    return ReadingDoubt(statement, f"Is it {encoding}?", *answers, likely=True)
 
 
 def sample_source(source: Source) -> tuple[bytes, ...]:

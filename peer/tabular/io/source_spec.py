@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import csv
 import hashlib
+import io
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
@@ -21,7 +22,9 @@ from urllib.parse import quote, unquote
 
 from .file_listing import list_files, would_list
 
-OPTION: Final = re.compile(r"#(encoding|header|like|names|newest|pivot|carry)=([^#/]*)$")
+OPTION: Final = re.compile(
+    r"#(encoding|codepage|files|totals|header|like|names|newest|pivot|carry|reading)=([^#/]*)$"
+)
 
 BUNDLED_PREFIX: Final = "sklearn:"
 
@@ -45,15 +48,19 @@ class Source:
     part : str, optional
         The sheet, database table or archive member.
     layout : mapping of str to str
-        The options "encoding", "header", "pivot" and "carry", where they are given. The trainer
-        adds the dataset's "encoding", "names", the header for files that lack one, and "newest",
-        the number of bytes to read from the end of a log that exceeds the size limit. A new
-        file that inherits a dataset's layout has that dataset's id as "like" until it is checked.
+        The options "encoding", "codepage", "files", "totals", "header", "pivot" and "carry", where
+        they are given. The trainer adds the dataset's "encoding", "names", the header for files
+        that lack one, and "newest", the number of bytes to read from the end of a log that exceeds
+        the size limit. A new file that inherits a dataset's layout has that dataset's id as "like"
+        until it is checked.
+    reading : str
+        The encoded record of how the dataset is read (see `reading.py`), if there is one.
     """
 
     location: str
     part: str | None = None
     layout: Mapping[str, str] = field(default_factory=dict)
+    reading: str = field(default="", repr=False)
 
     @staticmethod
     def parse(source: SourceLike) -> Source:
@@ -64,14 +71,20 @@ class Source:
         if isinstance(source, Source):
             return source
         text, layout = _split_layout(str(source))
+        reading = layout.pop("reading", "")
         if "#" not in text or os.path.exists(os.path.expanduser(text)):
-            return Source(text, None, layout)
+            return Source(text, None, layout, reading)
         for at in range(len(text) - 1, 0, -1):
             if text[at] == "#" and _can_have_part(text[:at], text[at + 1 :]):
-                return Source(text[:at], text[at + 1 :], layout)
-        return Source(text, None, layout)
+                return Source(text[:at], text[at + 1 :], layout, reading)
+        return Source(text, None, layout, reading)
 
     def __str__(self) -> str:
+        return self.spelling + format_selector(None, {"reading": self.reading})
+
+    @property
+    def spelling(self) -> str:
+        """The text form without the record of the reading, as commands and settings quote it."""
         return self.location + format_selector(self.part, self.layout)
 
     @property
@@ -160,6 +173,13 @@ def format_selector(part: str | None, layout: Mapping[str, str | None]) -> str:
 def split_names(text: str) -> list[str]:
     """Split a comma-separated list of column names, in which names with commas are quoted."""
     return [name.strip() for name in next(csv.reader([" ".join(text.splitlines())]), [])]
+
+
+def join_option_names(names: Iterable[str]) -> str:
+    """Return the text that `split_names` splits into these names."""
+    text = io.StringIO()
+    csv.writer(text, lineterminator="").writerow(names)
+    return text.getvalue()
 
 
 def stat_source(source: SourceLike) -> FileStamp | None:

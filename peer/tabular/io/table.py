@@ -38,8 +38,10 @@ from .formats.conversion_to_csv import check_column_count
 from .formats.sklearn_datasets import get_column_names
 from .growing_file_reader import has_unterminated_line, last_line_end
 from .memory_source import MemorySource
+from .reading import get_reading
 from .reshaping import carry_baseline, pivot_table
 from .source_spec import Source, SourceLike, split_names
+from .table_questions import describe_question
 from .text_table import EmptyTable as EmptyTable
 from .text_table import MissingHeader as MissingHeader
 from .text_table import Table as Table
@@ -90,7 +92,7 @@ def read_table(
         raise DataError(f"{source.location} cannot be read: {describe_os_error(error)}.") from None
     read = partial(_read_named_file, only_column=only_column)
     if listing is None:
-        table = read(source, is_growing)
+        table = _ask_about_encoding(read(source, is_growing))
     else:
         table = concatenate_files(source, listing, read, is_growing=is_growing)
     if "pivot" in source.layout:
@@ -118,6 +120,20 @@ def process_table[T](
             raise
     table = read_table(source, is_growing=True)
     return use(replace(table, notes=(*table.notes, INCOMPLETE.format(file=source.label))))
+
+
+def _ask_about_encoding(table: Table) -> Table:
+    """Add the note on an ambiguous encoding. The new rows that are not ASCII wait for it."""
+    if table.encoding_question is None:
+        return table
+    assert table.dialect is not None
+    reading = get_reading(table.source)
+    is_new = reading.last_line is not None and "encoding" not in reading.former
+    note = describe_question(table.source, table.encoding_question, has_waiting_rows=is_new)
+    dialect = table.dialect
+    if is_new and reading.holds_back:
+        dialect = replace(dialect, ascii_after=reading.last_line)
+    return replace(table, dialect=dialect, notes=(note, *table.notes))
 
 
 # Dialect and header detection.
@@ -152,7 +168,7 @@ def _read_file(source: Source, is_growing: bool, only_column: str | None) -> Tab
     path, end, converted = validate_file(source)
     if is_growing and converted is None:
         end = last_line_end(path, end)
-    encoding, notes = choose_encoding(source, end, converted)
+    encoding, notes, question = choose_encoding(source, end, converted)
     line = int(declared) if declared and re.fullmatch(r"[1-9][0-9]{0,8}", declared) else None
     dialect = Dialect(encoding, ",", end, above=line - 1 if line else 0, converted=converted)
     samples = _sample_file(source, dialect)
@@ -179,7 +195,8 @@ def _read_file(source: Source, is_growing: bool, only_column: str | None) -> Tab
     )
     names, renamed = make_names_unique(header.names)
     notes = (*(converted.notes if converted else ()), *notes, *header.notes, *renamed)
-    return Table(source, names, notes, sample.separator == ";", dialect, units=header.units)
+    table = Table(source, names, notes, sample.separator == ";", dialect, units=header.units)
+    return replace(table, encoding_question=question)
 
 
 def _sample_file(source: Source, dialect: Dialect) -> list[Sample]:

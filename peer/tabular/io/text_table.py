@@ -6,14 +6,17 @@ from __future__ import annotations
 
 import unicodedata
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from itertools import islice
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
+
+import numpy as np
 
 from ...learning.errors import DataError
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import remove_controls, unwrap_cell
+from ...text.reading_doubt import ReadingDoubt
 from ...text.user_messages import UserMessage
 from .cells.number_formats import ColumnFormat
 from .delimited.non_data_row_filter import IrregularLines
@@ -48,6 +51,16 @@ class DerivedRows(Protocol):
     def describe_line(self, line: int) -> str: ...
 
 
+class FolderReading(NamedTuple):
+    """The names of a folder's `files` in the order of their precedence, those that are `doubtful`
+    and the lines that are `skipped` as repetitions.
+    """
+
+    files: Sequence[str]
+    doubtful: Sequence[str]
+    skipped: Mapping[str, Sequence[int]]
+
+
 @dataclass(frozen=True, slots=True)
 class Table:
     """An opened tabular data source whose rows can be read in batches.
@@ -70,6 +83,14 @@ class Table:
     has_subtotals: bool = False
     """True if rows were left out because they add up others. It is set along with `forms`."""
 
+    encoding_question: ReadingDoubt | None = None
+    """The open question about the encoding of a single file."""
+
+    folder: FolderReading | None = None
+
+    waiting_codes: Mapping[int, Sequence[float]] = field(default_factory=dict)
+    """The numbers whose rows are left out until the owner answers, by the index of the column."""
+
     def parse_numbers(
         self, place: int | str, cells: Sequence[str], *, is_target: bool = False
     ) -> tuple[Floats, list[int]]:
@@ -90,7 +111,19 @@ class Table:
         `on_progress` receives the fraction read. `irregular` records the lines that are skipped or
         padded.
         """
-        irregular = irregular or IrregularLines()
+        for block in self._read_blocks(on_progress, irregular or IrregularLines()):
+            is_waiting = np.zeros(len(block.lines), bool)
+            for place, codes in self.waiting_codes.items():
+                form = replace(self.forms[place], sentinels=frozenset(), missing_words=frozenset())
+                is_waiting |= np.isin(form.parse(block.columns[place])[0], codes)
+            if not is_waiting.any():
+                yield block
+            elif not is_waiting.all():
+                yield block.select((~is_waiting).tolist())
+
+    def _read_blocks(
+        self, on_progress: ProgressCallback | None, irregular: IrregularLines
+    ) -> Iterator[Block]:
         if self.derived is not None:
             yield from self.derived.blocks(on_progress, irregular)
         elif self.dialect is None:

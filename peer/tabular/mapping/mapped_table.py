@@ -21,13 +21,17 @@ from ...learning.errors import DataError
 from ...learning.measurement_units import convert_values
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import MISSING
+from ...text.reading_doubt import DOUBTFUL_READING
+from ...text.user_messages import UserMessage
 from ..dates.date_doubts import describe_day_order
 from ..dates.date_formats import DateFormat, DateFormatDetector
 from ..dates.new_dates import NewDateDetector
 from ..encoding.encoders import resolve_day_order, select_overrides
 from ..io.delimited.tokenizer import Block
 from ..io.growing_file_reader import ProgressCallback
+from ..io.reading import ColumnReading, get_reading
 from ..io.table import Table, capitalize_first, quote_cell
+from ..io.table_questions import find_question
 from ..private_reading import check_private_table, create_date_detector, fix_private_date_format
 from ..profiling.column_format_detector import BOOLEANS
 from ..profiling.number_conventions import learn_convention
@@ -76,6 +80,13 @@ class MappedTable:
 
     def get_cells(self, block: Block, name: str) -> Sequence[str]:
         return get_column_cells(block, self.locations[name])
+
+    def get_stored_reading(self, name: str) -> ColumnReading:
+        """Return the entries that a column's earlier rows have settled, if they apply."""
+        place = self.locations[name]
+        if self.is_noisy or self.is_new or not isinstance(place, int):
+            return ColumnReading()
+        return get_reading(self.table.source).get_column(self.table.names[place])
 
     def is_absent(self, name: str) -> bool:
         return self.locations[name] == ABSENT
@@ -210,6 +221,9 @@ def map_table(
         If the table does not fit the request. The subclasses ColumnMismatch and UnitMismatch hold
         the questions for the owner.
     """
+    reads_text = request.select("category") or not "".join(request.names).isascii()
+    if is_new and reads_text and not table.source.reading:
+        _require_encoding(table)
     mapping = resolve_mapping(request.names, table.names, mapping)
     locations = match_columns(request, table, mapping)
     places = {name: place for name, place in locations.items() if isinstance(place, int)}
@@ -233,6 +247,15 @@ def map_table(
     return MappedTable(
         request, table, mapping, locations, conversions, date_formats, is_noisy, is_new
     )
+
+
+def _require_encoding(table: Table) -> None:
+    """Raise DataError if the encoding of a file of new rows is in question. The log of a dataset
+    does not come here, because its predictions never wait.
+    """
+    question = find_question(table.notes, "encoding") or find_question(table.notes, "codepage")
+    if question is not None:
+        raise DataError(question.describe_sources())
 
 
 def _infer_formats(
@@ -286,18 +309,24 @@ def _infer_formats(
             for name, detector in detectors.items():
                 detector.add(block.columns[places[name]])
     notes = list(inferred.notes)
-    for column in request.select("timestamp"):
-        if column.name not in detectors or is_new:
-            continue
-        detector = detectors[column.name]
-        if detector.form is None:
-            continue
-        form = resolve_day_order(detector.form, select_overrides(mapping, column.name))
-        if form.is_unclear:
-            witness = None if is_noisy else inferred
-            cell = detector.ambiguous_cell
-            notes += describe_day_order(column.name, cell, form, request.command.prefix, witness)
     forms = {name: detector.form for name, detector in detectors.items()}
+    for column in request.select("timestamp"):
+        form = forms.get(column.name)
+        if form is None or is_new:
+            continue
+        stored = get_reading(table.source).get_column(table.names[places[column.name]])
+        if not is_noisy:
+            form = form.with_stored_order(stored)
+            forms[column.name] = form
+        form = resolve_day_order(form, select_overrides(mapping, column.name))
+        cell = detectors[column.name].find_ambiguous_cell(form)
+        if form.is_unclear and cell:
+            witness = None if is_noisy else inferred
+            remarks = describe_day_order(column.name, cell, form, request.command.prefix, witness)
+            for remark in remarks:
+                if isinstance(remark, UserMessage) and stored.date_order is not None:
+                    remark.cause = DOUBTFUL_READING
+            notes += remarks
     return replace(inferred, notes=tuple(notes)), forms
 
 

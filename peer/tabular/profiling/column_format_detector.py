@@ -7,16 +7,19 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from typing import Final, NamedTuple
 
+import msgspec
 import numpy as np
 
 from ...learning.encoded_dataset import MAX_VALUE, NumberConvention
 from ...learning.measurement_units import looks_like_unit, lookup_unit
-from ...learning.missing_value_codes import LOOSE_PROBE, NINES
+from ...learning.missing_value_codes import CODES, LARGE_CODES, LOOSE_PROBE, NINES
 from ...learning.stats.sufficient_statistics import Floats
-from ...text.cell_text import MISSING, unwrap_cell
+from ...text.cell_text import MISSING, parse_float, unwrap_cell
 from ...text.formatting import plural
+from ...text.reading_doubt import DOUBTFUL_READING, WAITING_ROWS
 from ...text.user_messages import UserMessage
 from ..io.cells.durations import is_ambiguous_duration, parse_duration
 from ..io.cells.fast_numbers import NumberCells, count_cells, parse_plain_numbers
@@ -30,6 +33,7 @@ from ..io.cells.number_formats import (
     ParsedNumber,
     parse_formatted_number,
 )
+from ..io.reading import ColumnReading
 from .column_types import IDENTIFIER_NAME
 from .missing_codes import MissingCodeDetector
 from .number_conventions import list_missing_codes, list_unusual_codes
@@ -85,6 +89,13 @@ others. Fewer may be errors, such as one code that a logger repeats.
 
 USUAL_COUNT: Final = 8.0
 """A suspected code that is nearly always a count, so it gets a note but raises no doubt."""
+
+WATCHABLE_CODES: Final = CODES | {LOOSE_PROBE}
+
+CERTAIN_CODE: Final = re.compile(r"-999+(\.9+)?")
+"""Pattern for the codes that are missing without a question, if they stand apart."""
+
+AS_BEFORE: Final = ", as before, although other cells now suggest otherwise"
 
 OTHER_MARK: Final = {".": ",", ",": "."}
 
@@ -179,6 +190,18 @@ class FormatDetector:
     """True for a numeric column of rows to predict or score, which bad cells cannot make text."""
     training: NumberConvention | None = None
     """The convention of the training rows, which settles what these cells leave ambiguous."""
+    stored: ColumnReading = field(default_factory=ColumnReading)
+    """The entries that earlier rows have settled. They take precedence over these cells."""
+
+    dataset_command: str = ""
+    """The command that takes a mapping for the whole dataset as its next argument."""
+
+    holds_back: bool = False
+    """True if the rows with a code in `stored.waiting` are left out."""
+
+    stored_counts: Counter[float] = field(default_factory=Counter)
+    """The number of cells with each of the `watched_codes`, even if it lies among the others."""
+
     is_text: bool = False
     codes: CellExamples = field(default_factory=CellExamples)
     """The cells that have the form of a code, such as 007."""
@@ -222,6 +245,10 @@ class FormatDetector:
         return self.codes.count > 0
 
     @property
+    def watched_codes(self) -> tuple[float, ...]:
+        return tuple({LOOSE_PROBE, *self.stored.missing, *self.stored.waiting})
+
+    @property
     def decimals(self) -> set[str]:
         """The marks that separate decimals in any cell, or according to the user."""
         seen = {mark for mark, cells in self.decimal_cells.items() if cells.count}
@@ -261,6 +288,8 @@ class FormatDetector:
         self.units[""] += len(values)
         self.values.add_array(values)
         self.extremes.add_array(values)
+        for code in self.watched_codes:
+            self.stored_counts[code] += int(np.count_nonzero(values == code))
         return True
 
     def _add(self, cell: str, count: int) -> None:
@@ -306,6 +335,8 @@ class FormatDetector:
         else:
             self.values.add(found.value, count)
             self.extremes.add(found.value)
+            if found.value in WATCHABLE_CODES:
+                self.stored_counts[found.value] += count
         if abs(found.value) >= 100 and not (found.ambiguous or found.decimal or found.groups):
             (self.hundreds if abs(found.value) < 1000 else self.thousands).add(cell, count)
         if len(self.distinct_numbers) < MIN_MEASUREMENTS:
@@ -334,6 +365,11 @@ class FormatDetector:
         """The suffixes to ignore when parsing this column's numbers, such as H and L for high and
         low laboratory results.
         """
+        stored = self.stored.is_flag
+        settled = {suffix for suffix, is_flag in stored.items() if is_flag}
+        return self._infer_flags().difference(stored) | settled
+
+    def _infer_flags(self) -> frozenset[str]:
         if self.is_private:
             if self._most_frequent_unit in {"", *FLAGS} and not self._is_litres:
                 return FLAGS
@@ -381,7 +417,9 @@ class FormatDetector:
 
     @property
     def unit(self) -> str:
-        """The most frequent unit in the column."""
+        """The unit of the earlier rows, or else the most frequent one."""
+        if self.stored.unit is not None:
+            return self.stored.unit
         return "" if self.flags else self._most_frequent_unit
 
     @property
@@ -487,6 +525,15 @@ class FormatDetector:
         """
         values = self._merge_values(file)
         explained = {*self.overrides.values(), *self._find_declared_codes()}
+        missing, doubtful = self._judge_codes(values, file)
+        # Earlier rows keep their values, so a new verdict on one of their codes can only ask.
+        suspected = {*missing, *doubtful, *self.stored.waiting}
+        settled = {*set(missing).difference(self.stored.measured), *self.stored.missing}
+        return sorted(settled - explained), sorted(suspected - settled - explained)
+
+    def _judge_codes(
+        self, values: MissingCodeDetector, file: FileConventions
+    ) -> tuple[list[float], list[float]]:
         if self.training is None and self._is_evidence(self.codes, values.count):
             return [], []
         missing, doubtful = values.classify(file.codes)
@@ -502,9 +549,98 @@ class FormatDetector:
         doubtful = sorted({*doubtful, *unusual}.difference(missing))
         if IDENTIFIER_NAME.search(self.name):
             doubtful = []  # Identifiers have gaps.
-        return [code for code in missing if code not in explained], [
-            code for code in doubtful if code not in explained
+        return missing, doubtful
+
+    def list_questioned_codes(self, file: FileConventions) -> list[float]:
+        """Return the numbers in this column about which the owner must be asked."""
+        if self.is_duration or not self.is_number or self.has_dotted_codes:
+            return []
+        missing, doubtful = self.classify_codes(file)
+        codes = [code for code in missing if not CERTAIN_CODE.fullmatch(f"{code:.12g}")]
+        n_distinct = len(self.distinct_numbers)
+        codes += [
+            c for c in doubtful if c in self.stored.waiting or not _is_ordinary(c, n_distinct)
         ]
+        answered = set(map(parse_float, self.overrides))
+        return [code for code in codes if self._count_code(code) and code not in answered]
+
+    def list_waiting_codes(self, file: FileConventions) -> list[float]:
+        """Return the numbers whose rows wait, because the owner has not said what they mean."""
+        if not self.stored.waiting:
+            return []
+        return [code for code in self.list_questioned_codes(file) if code in self.stored.waiting]
+
+    def _count_code(self, code: float) -> int:
+        count = max(self.values.codes[code], self.stored_counts[code])
+        is_settled = code in self.stored.missing or code in self.stored.waiting
+        return count or (0 if is_settled else self.ambiguous_values.codes.total())
+
+    def extend_reading(self, file: FileConventions, *, are_rows_new: bool) -> ColumnReading:
+        """Return the stored entries, and one for each kind of cell that no earlier row has held.
+
+        If `are_rows_new`, no work has read such cells yet, so those in question wait.
+        """
+        stored = self.stored
+        if self.is_duration:
+            return stored
+        if not self.is_number:
+            return msgspec.structs.replace(stored, words=tuple(sorted(self._list_words(file))))
+        if not self.units.total():
+            return stored
+        missing, _ = self.classify_codes(file)
+        present = {*self._merge_values(file).codes, *(+self.stored_counts)}
+        questioned = set(self.list_questioned_codes(file))
+        questioned.update({LOOSE_PROBE}.intersection(self._find_outliers(file, 1.0)))
+        new = questioned.difference(stored.missing, stored.measured) if are_rows_new else ()
+        # A small number such as 0 may have stood apart only while the log was short. Its rows were
+        # never read otherwise, so admitting them changes no value.
+        suspected = chain(*self._judge_codes(self._merge_values(file), file))
+        cleared = set(stored.measured).difference(suspected, LARGE_CODES, [LOOSE_PROBE])
+        marks = {mark: self._classify_separator(mark, file).is_thousands for mark in self.ambiguous}
+        flags = self.flags
+        return msgspec.structs.replace(
+            stored,
+            unit=self.unit,
+            is_thousands=marks | stored.is_thousands,
+            is_flag={suffix: suffix in flags for suffix in self.units if suffix} | stored.is_flag,
+            missing=tuple(sorted({*stored.missing, *missing})),
+            measured=tuple(
+                sorted({*stored.measured, *present}.difference(stored.missing, missing))
+            ),
+            waiting=tuple(sorted({*stored.waiting, *new} - cleared)),
+        )
+
+    def drop_misfits(self, file: FileConventions) -> None:
+        """Forget the stored entries that these cells contradict, because the file was replaced."""
+        stored = self.stored
+        marks = {}
+        for mark, is_thousands in stored.is_thousands.items():
+            inferred = self._infer_separator(mark, file)
+            if not inferred.is_certain or inferred.is_thousands == is_thousands:
+                marks[mark] = is_thousands
+        values = self._merge_values(file)
+        is_same_unit = not self.units.total() or self.units[stored.unit or ""] > 0
+        apart = [code for code in self.watched_codes if not values.low <= code <= values.high]
+        self.stored = msgspec.structs.replace(
+            stored,
+            unit=stored.unit if is_same_unit else None,
+            is_thousands=marks,
+            is_flag=stored.is_flag if is_same_unit else {},
+            missing=tuple(code for code in stored.missing if code in apart),
+            measured=tuple(
+                code for code in stored.measured if not self._is_certain_code(code, file)
+            ),
+            waiting=tuple(code for code in stored.waiting if code in apart),
+        )
+
+    def _is_certain_code(self, code: float, file: FileConventions) -> bool:
+        if not CERTAIN_CODE.fullmatch(f"{code:.12g}"):
+            return False
+        return code in self._judge_codes(self._merge_values(file), file)[0]
+
+    def _list_words(self, file: FileConventions) -> set[str]:
+        """Return the cells that are missing in a column of text."""
+        return file.words if self.stored.words is None else set(self.stored.words)
 
     def _find_declared_codes(self) -> set[float]:
         """Return the numbers that the user declared to mean "missing" in this column.
@@ -536,8 +672,13 @@ class FormatDetector:
                 notes=found,
             )
         if not self.is_number:
-            words = frozenset((file.words - self.kept_words) | declared)
-            return ColumnFormat(self.has_semicolons, overrides=self.overrides, missing_words=words)
+            words = frozenset((self._list_words(file) - self.kept_words) | declared)
+            return ColumnFormat(
+                self.has_semicolons,
+                sentinels=frozenset(self.stored.missing).difference(self.overrides.values()),
+                overrides=self.overrides,
+                missing_words=words,
+            )
         thousands = ""
         inferred_example = ""
         for mark, example in self.ambiguous.items():
@@ -551,8 +692,12 @@ class FormatDetector:
                 statement = f"{self.name}: {digits} was read as {taken}{reason}."
                 # The decimal mark that goes with the file's delimiter needs no confirmation.
                 is_usual = not is_thousands and mark == ("," if self.has_semicolons else ".")
-                reading = None if is_usual else taken
-                notes.append(self._offer(statement, f"is {other}", digits, other, reading))
+                is_disputed = reason == AS_BEFORE
+                reading = None if is_usual and not is_disputed else taken
+                cause = DOUBTFUL_READING if reading and mark in self.stored.is_thousands else None
+                notes.append(
+                    self._offer(statement, f"is {other}", digits, other, reading, cause=cause)
+                )
             if (
                 is_thousands != (mark == "," and not self.has_semicolons)
                 and mark not in self.stated_marks
@@ -565,7 +710,8 @@ class FormatDetector:
             start = f"{self.name}: {text} stands apart from all other values"
             statement = f"{start} but was read as a number."
             reading = text if value == LOOSE_PROBE else None
-            notes.append(self._offer(statement, "means missing", text, "NA", reading))
+            cause = DOUBTFUL_READING if reading and value in self.stored.measured else None
+            notes.append(self._offer(statement, "means missing", text, "NA", reading, cause=cause))
         notes += [
             UserMessage(note, column=self.card_name or self.name) for note in self._describe_words()
         ]
@@ -628,29 +774,47 @@ class FormatDetector:
         """
         codes, doubtful = self.classify_codes(file)
         if not self.is_private:
-            notes += self._describe_codes(codes, doubtful)
+            notes += self._describe_codes(codes, doubtful, self.list_questioned_codes(file))
             return codes
         suspected = {*codes, *doubtful}
-        notes += self._describe_codes(sorted(suspected & NINES), sorted(suspected - NINES))
+        others = sorted(suspected - NINES)
+        questioned = [c for c in others if not _is_ordinary(c, len(self.distinct_numbers))]
+        notes += self._describe_codes(sorted(suspected & NINES), others, questioned)
         return sorted(NINES - set(self.overrides.values()))
 
-    def _describe_codes(self, missing: Sequence[float], doubtful: Sequence[float]) -> Iterator[str]:
+    def _describe_codes(
+        self, missing: Sequence[float], doubtful: Sequence[float], questioned: Sequence[float]
+    ) -> Iterator[str]:
         """Yield a note for the user on each suspected missing-value code, such as -999, with the
         command that changes how it is read.
         """
         for code in (*missing, *doubtful):
             text = f"{code:.12g}"
-            cells = plural(self.values.codes[code] or self.ambiguous_values.codes.total(), "cell")
+            count = self._count_code(code)
+            if not count:
+                continue
+            cells = plural(count, "cell")
             start = f"{self.name}: {text} stands apart from all other values"
+            cause = None
+            if code in questioned and code in self.stored.waiting:
+                cause = WAITING_ROWS
+            elif code in questioned and code in (*self.stored.missing, *self.stored.measured):
+                cause = DOUBTFUL_READING
             if code in missing:
                 statement = f"{start} and counts as missing ({cells})."
-                yield self._offer(statement, "was measured", text, text)
             else:
                 statement = f"{start} but was read as a number ({cells})."
+            if cause == WAITING_ROWS and self.holds_back:
+                statement = f"{start} ({cells}). Its rows wait for an answer."
+            if code not in missing:
                 if self.is_new:  # The user of a model file may have no task to map.
                     statement += " An empty cell would count as missing."
-                reading = None if _is_ordinary(code, len(self.distinct_numbers)) else text
-                yield self._offer(statement, "means missing", text, "NA", reading)
+                reading = text if code in questioned else None
+                yield self._offer(statement, "means missing", text, "NA", reading, cause=cause)
+            elif code in questioned and not self.is_new:
+                yield self._offer(statement, "was measured", text, text, "NA", True, cause=cause)
+            else:
+                yield self._offer(statement, "was measured", text, text)
 
     def _describe_words(self) -> Iterator[str]:
         """Yield notes on the cells of a numeric column that are not plain numbers."""
@@ -719,8 +883,21 @@ class FormatDetector:
     def _classify_separator(self, mark: str, file: FileConventions) -> SeparatorReading:
         """Decide what the comma or point in a number such as 1,476 separates.
 
-        The training rows take precedence, followed by this column, the other columns and the
-        convention for the file's delimiter.
+        The owner's answers take precedence, followed by the earlier rows of the dataset.
+        """
+        inferred = self._infer_separator(mark, file)
+        is_thousands = self.stored.is_thousands.get(mark, inferred.is_thousands)
+        decimal = OTHER_MARK[mark] if inferred.is_thousands else mark
+        is_stated = mark in self.stated_marks or decimal in file.stated_decimals
+        if is_stated or is_thousands == inferred.is_thousands:
+            return inferred
+        if inferred == SeparatorReading(False, mark == "," and not self.has_semicolons):
+            return SeparatorReading(True, is_thousands)  # These cells hold no evidence.
+        return SeparatorReading(False, is_thousands, AS_BEFORE)
+
+    def _infer_separator(self, mark: str, file: FileConventions) -> SeparatorReading:
+        """Infer the meaning of a mark from the training rows, or else from this column, the other
+        columns and the convention for the file's delimiter.
         """
         if mark in self.stated_marks:
             return SeparatorReading(True, self.stated_marks[mark])
@@ -767,20 +944,33 @@ class FormatDetector:
         return SeparatorReading(True, is_thousands)
 
     def _offer(
-        self, statement: str, alternative: str, cell: str, meaning: str, reading: str | None = None
+        self,
+        statement: str,
+        alternative: str,
+        cell: str,
+        meaning: str,
+        reading: str | None = None,
+        likely: bool | None = None,
+        *,
+        cause: str | None = None,
     ) -> str:
         """Return a note with which the user can specify how a value in this column is
-        interpreted. `offer_value` explains the arguments.
+        interpreted. `offer_value` explains the arguments. A question about a stored entry has a
+        `cause`, and is answered for the whole dataset.
         """
-        return offer_value(
+        note = offer_value(
             statement,
             alternative,
-            self.command,
+            self.command if cause is None else self.dataset_command,
             self.card_name or self.name,
             cell,
             meaning,
             reading,
+            likely=likely,
+            local_column=None if cause is None else self.name,
         )
+        note.cause = cause
+        return note
 
 
 def _format_examples(texts: Sequence[str]) -> str:

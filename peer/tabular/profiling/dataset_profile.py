@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from shlex import quote
-from typing import Final
+from typing import Any, Final
+
+import msgspec
 
 from protocol.cards.task_definitions import TaskDefinitions
 from protocol.cards.task_record import MAX_COLUMNS
@@ -24,6 +26,7 @@ from ...learning.embeddings import parse_embedding
 from ...learning.errors import DataError
 from ...learning.measurement_units import canonicalize_unit, split_unit_suffix
 from ...text.cell_text import find_similar_name, remove_controls
+from ...text.reading_doubt import list_doubts
 from ...text.user_messages import UserMessage, add_hint
 from ..dates.date_coverage import explain_uncovered_cycles
 from ..encoding.derived_table import derive_table
@@ -32,7 +35,7 @@ from ..io.cells.number_formats import ColumnFormat
 from ..io.delimited.tokenizer import Block
 from ..io.file_validation import source_label
 from ..io.growing_file_reader import ProgressCallback
-from ..io.source_spec import SourceLike
+from ..io.source_spec import Source, SourceLike
 from ..io.table import Table, process_table, quote_cell
 from ..mapping.class_label_mapping import card_key, class_key
 from ..mapping.column_names import UNIT_KEY_SUFFIX
@@ -93,6 +96,11 @@ class DataReport:
     notes: tuple[str, ...]
     units: dict[str, str] = field(default_factory=dict)
     """Units of the numeric columns, where the file states them."""
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the report as JSON values, with the questions that its notes raise."""
+        questions = msgspec.to_builtins(list_doubts(self.notes))
+        return asdict(self) | {"source": Source.parse(self.source).spelling, "questions": questions}
 
     def list_many_valued(self) -> tuple[str, ...]:
         """Return the columns that are categories by declaration, despite their many values."""

@@ -7,6 +7,7 @@ one block of rows and a few example cells per column.
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
@@ -20,8 +21,10 @@ from ..io.cells.number_formats import ColumnFormat
 from ..io.delimited.non_data_row_filter import TOTALS, IrregularLines
 from ..io.delimited.tokenizer import Block
 from ..io.growing_file_reader import ProgressCallback
+from ..io.reading import get_reading
 from ..io.reshaping import UNIT_COLUMN
 from ..io.table import Table
+from ..io.table_questions import build_totals_question, describe_question, format_dataset
 from ..mapping.column_names import LEGACY_KEY
 from .column_format_detector import CellExamples as CellExamples
 from .column_format_detector import FileConventions, FormatDetector
@@ -58,6 +61,7 @@ def infer_column_formats(
     used: Mapping[str, str] | None = None,
     declared_numbers: Collection[str] = (),
     new_numbers: Collection[str] = (),
+    on_end: Callable[[Sequence[FormatDetector]], None] | None = None,
 ) -> Table:
     """Scan the table and return a copy with column formats and notes on ambiguous values.
 
@@ -74,7 +78,9 @@ def infer_column_formats(
     numeric whatever their cells hold.
 
     `new_numbers` names the file's numeric columns if its rows are to be predicted or scored. They
-    follow the conventions of the training rows that `mapping` states.
+    follow the conventions of the training rows that `mapping` states. Other columns follow the
+    stored reading that the table's source carries, unless the table `is_private`. `on_end` receives
+    the detectors once they have seen all rows.
     """
     overrides = _parse_overrides(table, mapping or {})
     detectors = []
@@ -95,8 +101,14 @@ def infer_column_formats(
         )
     trained = parse_conventions(mapping or {})
     usual_ranges = parse_model_facts(mapping or {}).usual_ranges
+    reading = get_reading(table.source)
+    dataset_command = shlex.join(["chinwag", "data", "add", format_dataset(table.source), "--map"])
     for detector in detectors:
         detector.is_new = detector.name in new_numbers
+        if not (is_private or detector.is_new):
+            detector.stored = reading.get_column(detector.name)
+            detector.dataset_command = dataset_command
+            detector.holds_back = reading.holds_back
         if detector.is_new and detector.card_name in trained:
             detector.training = trained[detector.card_name]
             detector.values.plausible = (detector.training.low, detector.training.high)
@@ -124,7 +136,7 @@ def infer_column_formats(
             observe(block.columns[place])
     if not blocks:
         raise DataError(f"{table.source.label} has a header and no rows.")
-    notes = irregular.describe()
+    notes = [*_ask_about_totals(table, irregular), *irregular.describe()]
     forms = _build_formats(detectors, notes, used)
     if (
         blocks == 1
@@ -142,7 +154,10 @@ def infer_column_formats(
             used=used,
             declared_numbers=declared_numbers,
             new_numbers=new_numbers,
+            on_end=on_end,
         )
+    if on_end is not None:
+        on_end(detectors)
     if len(notes) > MAX_NOTES:
         questions = [note for note in notes[MAX_NOTES:] if "map" in get_options(note)][
             :MAX_QUESTIONS
@@ -152,17 +167,40 @@ def infer_column_formats(
             f"{n_omitted:,} more columns have cells like these."
         ] * bool(n_omitted)
     table = replace(
-        table, forms=forms, notes=(*table.notes, *notes), has_subtotals=irregular.has_subtotals
+        table,
+        forms=forms,
+        notes=(*table.notes, *notes),
+        has_subtotals=irregular.n_subtotals > 0,
+        waiting_codes=_find_waiting_codes(detectors, used or ()) if reading.holds_back else {},
     )
     return _attach_unit_columns(table, stated_units)
 
 
-def _build_formats(
-    detectors: Sequence[FormatDetector], notes: list[str], used: Collection[str] | None = None
-) -> tuple[ColumnFormat, ...]:
-    """Return the number format of each column.
+def _ask_about_totals(table: Table, irregular: IrregularLines) -> list[str]:
+    if not irregular.doubtful_totals:
+        return []
+    question = build_totals_question(len(irregular.doubtful_totals), *irregular.doubtful_totals[0])
+    reading = get_reading(table.source)
+    is_new = bool(reading.columns) and "totals" not in reading.former
+    has_waiting_rows = is_new and irregular.n_subtotals > 0
+    return [describe_question(table.source, question, has_waiting_rows=has_waiting_rows)]
 
-    Separators and missing-value markers found in one column resolve ambiguities in the others.
+
+def _find_waiting_codes(
+    detectors: Sequence[FormatDetector], used: Collection[str]
+) -> dict[int, list[float]]:
+    conventions = collect_conventions(detectors)
+    codes = {
+        place: detector.list_waiting_codes(conventions)
+        for place, detector in enumerate(detectors)
+        if detector.name in used
+    }
+    return {place: waiting for place, waiting in codes.items() if waiting}
+
+
+def collect_conventions(detectors: Sequence[FormatDetector]) -> FileConventions:
+    """Return the separators and missing-value markers of all columns, by which one column resolves
+    ambiguities in the others.
     """
     conventions = FileConventions()
     numeric = [detector for detector in detectors if detector.is_number]
@@ -170,6 +208,13 @@ def _build_formats(
         detector.add_conventions(conventions)
     for detector in numeric:
         conventions.codes.update(detector.classify_codes(replace(conventions, codes=set()))[0])
+    return conventions
+
+
+def _build_formats(
+    detectors: Sequence[FormatDetector], notes: list[str], used: Collection[str] | None = None
+) -> tuple[ColumnFormat, ...]:
+    conventions = collect_conventions(detectors)
     return tuple(
         detector.build_format(conventions, notes if used is None or detector.name in used else [])
         for detector in detectors

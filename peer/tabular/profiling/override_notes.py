@@ -17,23 +17,40 @@ def offer_value(
     cell: str,
     meaning: str,
     reading: str | None = None,
+    *,
+    likely: bool | None = None,
+    local_column: str | None = None,
 ) -> UserMessage:
     """Return a note that offers to map a cell to `meaning`.
 
     `alternative` completes the sentence "It …", as in "means missing". `command` takes a mapping as
     its next argument. If the cell's present `reading` is given, the note carries a doubt, which the
-    owner must answer before rows are shared.
+    owner must answer before rows are shared. `likely` is the preselected answer, and
+    `local_column` the name by which the command knows the column, if that is not `column`.
     """
     entry = f"{column}:{cell}={meaning}"
-    hint = f"If it {alternative}: {command} {quote(entry)}"
+    commands = {
+        value: f"{command} {quote(f'{local_column or column}:{cell}={value}')}"
+        for value in (meaning, reading)
+    }
+    hint = f"If it {alternative}: {commands[meaning]}"
     note = add_hint(
         statement, hint, options={"map": entry}, label=f"It {alternative}", column=column
     )
     if reading is None:
         return note
+    yes, no = (reading, meaning) if reading == ABSENT else (meaning, reading)
     key = f"{column}:{cell}"
-    question = "Does it mean missing?" if meaning == ABSENT else f"Is it {meaning}?"
-    return attach_doubts(note, [ReadingDoubt(statement, question, {key: meaning}, {key: reading})])
+    question = "Does it mean missing?" if yes == ABSENT else f"Is it {yes}?"
+    doubt = ReadingDoubt(
+        statement,
+        question,
+        {key: yes},
+        {key: no},
+        likely=likely,
+        commands=(commands[yes], commands[no]),
+    )
+    return attach_doubts(note, [doubt])
 
 
 def offer_kind(

@@ -189,7 +189,12 @@ def open_log(
     }
     date_formats = {columns[name]: form for name, form in mapped.date_formats.items()}
     settled = SettledSource(
-        source.location, source.part, source.layout, table=table, date_formats=date_formats
+        source.location,
+        source.part,
+        source.layout,
+        source.reading,
+        table=table,
+        date_formats=date_formats,
     )
     if end is None or has_moved or "carry" in source.layout:
         return settled, None
@@ -276,7 +281,9 @@ def _tokenize(file: str, text: bytes) -> tuple[Columns, int]:
     lines. Raises DataError.
     """
     source = Source.parse(file)
-    table = read_table(TextSource(source.location, source.part, source.layout, text=text))
+    table = read_table(
+        TextSource(source.location, source.part, source.layout, source.reading, text=text)
+    )
     columns: dict[str, list[str]] = {name: [] for name in table.names}
     irregular = IrregularLines()
     for block in table.blocks(irregular=irregular):

@@ -27,6 +27,7 @@ from ...tabular.encoding.row_display import EMPTY_PREVIEW
 from ...tabular.io.source_spec import Source
 from ...tabular.profiling.rare_classes import ClassChoice
 from ...text.errors import ControlError
+from ...text.reading_doubt import ReadingDoubt
 from ..routing import json_route, parse_query, resolve_task
 from . import dataset_registry, default_updates, withheld_columns
 from .boosting_privacy_limits import enforce_tree_limits
@@ -202,6 +203,8 @@ class Report(ResponseModel, frozen=True):
     first_rows: list[list[str]]
     """The cells of the first rows as they were read, in the order of `columns`."""
     layout_choices: list[LayoutChoice]
+    questions: list[ReadingDoubt]
+    """The open questions about the file. Those with a `source` are answered at `/datasets`."""
     card: Card | None
     obstacle: str | None
     unfit: dict[str, str]

@@ -287,6 +287,13 @@ def _render_task_metrics(
     yield from _render_metric(
         "task_unread_rows", "Appended rows that wait for more before they are learned.", unread
     )
+    waiting = [
+        (labels, sum(question.has_waiting_rows for question in task.questions or ()))
+        for labels, task in active
+    ]
+    yield from _render_metric(
+        "task_waiting_questions", "Questions about the file for whose answer rows wait.", waiting
+    )
     sizes = [(labels, task.source_size) for labels, task in active if task.source_size]
     ratios = [(labels, size.size_bytes / size.limit_bytes) for labels, size in sizes]
     yield from _render_metric(

@@ -87,7 +87,7 @@ def test_creating_and_accepting_exit_with_commands_that_work(sites, kind, name, 
     sites.run(1, "task", "new", f"{name}-3", "--data", other, "--target", "died", "--yes")
 
 
-def test_unused_column_and_appended_rows_need_no_answer(sites):
+def test_unused_column_and_appended_rows_stop_no_task(sites):
     doubtful = sites.save("doubtful", make_rows(20, has_zeros=True))
     sites.run(
         0, "task", "new", "ages", "--data", doubtful, "--target", "died", "--drop", "chol", "--yes"
@@ -96,7 +96,7 @@ def test_unused_column_and_appended_rows_need_no_answer(sites):
     sites.run(0, "task", "new", "growing", "--data", growing, "--target", "died", "--yes")
     sites.save("growing", pd.concat([make_rows(21), make_rows(22, has_zeros=True)]))
     report = sites.run(0, "task", "accept", "growing", "--yes")["report"]
-    assert report["rows"] == 400
+    assert report["rows"] == 400 - (make_rows(22, has_zeros=True).chol == 0).sum()
     assert any("chol: 0 stands apart" in note for note in report["notes"])
 
 
@@ -153,6 +153,94 @@ def test_python_raises_and_takes_the_answer(sites):
     chinwag.accept(*arguments, home=sites.homes[1], mapping={"chol:0": "NA"})
     chinwag.accept(*arguments, home=sites.homes[1])
     assert sites.controls[1].post(f"/tasks/{task['id']}/mapping", {})["map"] == {"chol:0": "NA"}
+
+
+def find_status(sites, name):
+    return next(task for task in sites.controls[0].get("/status")["tasks"] if task["name"] == name)
+
+
+def find_mapping(sites, name):
+    return sites.controls[0].post(f"/tasks/{find_status(sites, name)['id']}/mapping", {})["map"]
+
+
+def test_new_rows_wait_until_the_dataset_is_answered(sites):
+    rows = make_rows(80).drop(columns="seen")
+    log = sites.save("waiting", rows)
+    for name in ("follower", "own-way"):
+        sites.run(0, "task", "new", name, "--data", log, "--target", "died", "--yes")
+    added = make_rows(81).drop(columns="seen")
+    added.loc[:9, "chol"] = 999
+    sites.save("waiting", pd.concat([rows, added]))
+
+    def count_rows(name):
+        return sites.run(0, "task", "accept", name, "--yes")["report"]["rows"]
+
+    assert (count_rows("follower"), count_rows("own-way")) == (390, 390)
+    _wait_until(lambda: find_status(sites, "follower").get("questions"))
+    [question] = find_status(sites, "follower")["questions"]
+    assert question["has_waiting_rows"]
+    [item] = [each for each in sites.run(0, "inbox")["items"] if log in each["next"]]
+    assert (item["kind"], item["next"]) == ("reading", question["if_yes"])
+
+    sites.run(0, "data", "map", "own-way", "chol:999=300", "--yes")
+    assert (count_rows("follower"), count_rows("own-way")) == (390, 400)
+    sites.run(0, *shlex.split(question["if_yes"])[1:])
+    _wait_until(lambda: not find_status(sites, "follower").get("questions"))
+    assert count_rows("follower") == 400
+    assert find_mapping(sites, "follower")["chol:999"] == "NA"
+
+
+def test_override_of_one_task_stays_its_own(sites):
+    log = sites.save("overridden", make_rows(82, has_zeros=True).drop(columns="seen"))
+    sites.run(0, "data", "add", log, "--map", "chol:0=NA")
+    for name, options in (("usual", []), ("other", ["--map", "chol:0=150"])):
+        sites.run(0, "task", "new", name, "--data", log, "--target", "died", *options, "--yes")
+    dataset = sites.run(0, "data", "add", log, "--map", "chol:0=0")["dataset"]
+    assert dataset["map"] == {"chol:0": "0"}
+    assert [find_mapping(sites, name)["chol:0"] for name in ("usual", "other")] == ["0", "150"]
+
+
+@pytest.mark.parametrize("kind", ["task", "study"])
+def test_question_about_a_folder_is_answered_for_its_dataset(sites, tmp_path, kind):
+    rows = make_rows(83 + len(kind)).drop(columns="seen").reset_index(names="patient_id")
+    folder = tmp_path / "exports"
+    folder.mkdir()
+    rows[:150].to_csv(folder / "1.csv", index=False)
+    rows[50:].to_csv(folder / "2.csv", index=False)
+    options = ["--target", "died"] if kind == "task" else ["--columns", "age,chol"]
+    create = [kind, "new", f"{kind}-of-exports", "--data", str(folder), *options, "--yes"]
+    checked = sites.run(0, "data", "check", str(folder))
+    assert (checked["rows"], len(checked["questions"])) == (200, 1)
+    steps = sites.run(0, *create, code=6)["next"].split("   if so; if not: ")
+    words = shlex.split(steps[1])
+    assert sites.run(0, *words[words.index("data") :])["rows"] == 300
+    sites.run(0, *create)
+    checked = sites.run(0, "data", "check", str(folder))
+    assert (checked["rows"], checked["questions"], checked["source"]) == (300, [], str(folder))
+
+
+def test_refresh_of_a_study_waits_for_an_answer(sites):
+    files = [sites.save(f"site{k}", make_rows(90 + k).drop(columns="seen")) for k in range(3)]
+    terms = ["--columns", "age,chol", "--updates", "per-site"]
+    sites.run(0, "study", "new", "refreshed", "--data", files[0], *terms, "--yes")
+    for index in (1, 2):
+        sites.find(index, "studies", "refreshed")
+        sites.run(index, "study", "accept", "refreshed", "--data", files[index], "--yes")
+    sites.run(0, "study", "start", "refreshed", "--yes")
+
+    def ask_mean():
+        answer = sites.run(0, "ask", "mean", "chol", "--study", "refreshed")["answer"]
+        return answer["table"][0][answer["columns"].index("n")]
+
+    assert ask_mean() == 600
+    added = make_rows(95).drop(columns="seen")
+    added.loc[:39, "chol"] = 9999
+    added.to_csv(files[1], mode="a", header=False, index=False)
+    refresh = ["--home", sites.homes[0], "study", "refresh", "refreshed", "--yes", "--timeout", "3"]
+    assert chinwag.main(refresh) != 0
+    _wait_until(lambda: "chol:9999=NA" in json.dumps(sites.run(1, "study", "status", "refreshed")))
+    sites.run(1, "data", "add", files[1], "--map", "chol:9999=NA")
+    assert ask_mean() == 760
 
 
 def make_rows_with_new_label(seed):

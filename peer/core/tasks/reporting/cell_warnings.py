@@ -12,8 +12,8 @@ from ....learning.suspect_cells import (
     LEGACY_READING,
 )
 from ....status.task_messages import TaskMessage, add_messages, make_doubt, make_message
-from ....status.task_records import SuspectCell
-from ....text.reading_doubt import DOUBTFUL_READING
+from ....status.task_records import OpenQuestion, SuspectCell
+from ....text.reading_doubt import DOUBTFUL_READING, WAITING_ROWS, list_doubts, spell_out_questions
 from ....text.user_messages import UserMessage, get_cause, join_messages
 from ..owner_decision import OwnerDecision
 from ..participation import Participation
@@ -78,9 +78,29 @@ def list_file_messages(participation: Participation) -> list[TaskMessage]:
             messages.append(make_doubt("notice", text, "lines", cause))
         elif note.cause == CONTRADICTING_ROWS:
             messages.append(make_doubt("warning", note, "rows", note.column or "", note.row))
-        elif note.cause in (LEGACY_READING, DOUBTFUL_READING):
-            messages.append(make_message("warning", note))
+        elif note.cause in (LEGACY_READING, DOUBTFUL_READING, WAITING_ROWS):
+            messages.append(make_message("warning", spell_out_questions(note)))
     return messages
+
+
+def describe_questions(participation: Participation) -> TaskStatus:
+    """Return the status field with the open questions about the file, or {} if there are none."""
+    opened = participation.rows.opened
+    if opened is None or participation.decision != OwnerDecision.ACCEPTED:
+        return {}
+    questions = [
+        OpenQuestion(
+            text=f"{question.statement} {question.question}",
+            if_yes=question.commands[0],
+            if_no=question.commands[1],
+            has_waiting_rows=get_cause(note) == WAITING_ROWS,
+        )
+        for note in opened.notes
+        if get_cause(note) in (DOUBTFUL_READING, WAITING_ROWS)
+        for question in list_doubts([note])
+        if question.commands
+    ]
+    return {"questions": questions} if questions else {}
 
 
 def list_ignored_columns(participation: Participation, grant: Grant | None) -> list[TaskMessage]:

@@ -17,6 +17,7 @@ from ....status.task_records import (
     Coverage,
     CustomProgress,
     ModelVersions,
+    OpenQuestion,
     PendingApproval,
     Served,
     SnapshotStatus,
@@ -58,6 +59,7 @@ class TaskStatus(TypedDict, total=False):
     other_waits: list[OtherWait]
     unreadable: list[str]
     suspect_cells: list[SuspectCell]
+    questions: list[OpenQuestion]
     is_forgotten: bool | None
     withdrawal: Withdrawal
 

@@ -42,6 +42,9 @@ DAMAGE_MARK: Final = "\0"
 MAX_FOOTER_LINES: Final = 5000
 """Maximum number of footer lines. More than this indicates malformed rows."""
 
+MAX_SUMMARY_LINES: Final = 5
+"""Number of last lines that a total, a mean, a median and both extremes take."""
+
 MIN_REGULAR_ROWS: Final = 5
 """Number of complete rows needed before a row of another width can be called damaged."""
 
@@ -101,6 +104,10 @@ class IrregularLines:
         self.last_known = 0
         """The line up to which a stream has been reported on before."""
 
+        self.n_subtotals = 0
+        self.doubtful_totals: list[tuple[str, int]] = []
+        """The file and the line of each complete row that may be a subtotal."""
+
     def add(self, template: str, file: str, line: int, count: int = 1, last: int = 0) -> None:
         if line > self.last_known:
             self._counts[template] += count
@@ -129,10 +136,6 @@ class IrregularLines:
             n_others = self._n_omitted - MAX_NAMED_LINES
             notes.append(f"The predictions omit {plural(n_others, 'more line')} of this kind.")
         return notes
-
-    @property
-    def has_subtotals(self) -> bool:
-        return self._counts[SUBTOTALS] > 0
 
     @property
     def n_damaged(self) -> int:
@@ -290,8 +293,20 @@ class RowFilter:
     """
 
     def __init__(
-        self, file: str, width: int, pattern: RowPattern, irregular: IrregularLines
+        self,
+        file: str,
+        width: int,
+        pattern: RowPattern,
+        irregular: IrregularLines,
+        *,
+        is_former: bool = False,
     ) -> None:
+        self._is_former = is_former
+        """True to skip every row with a label such as Total, as release 0.16.0 did."""
+
+        self._data_labels: set[str] = set()
+        """The labels such as Total that have turned out to be values of the table."""
+
         self._file, self._width, self._pattern, self._irregular = file, width, pattern, irregular
         self._preamble_keys = {
             (cells[0], len(cells))
@@ -384,6 +399,9 @@ class RowFilter:
             self._skip(REPEATED, line)
         elif filled[0] in self._pattern.names and self._pattern.names <= set(filled):
             raise self._second_table_error(line)
+        elif self._is_repeated_label(cells):
+            yield from self._release_pending()
+            yield from self._hold_or_fit(line, cells)
         elif self._is_note(cells) and len(self._pending) < MAX_FOOTER_LINES:
             self._is_pending_detached = (
                 self._is_pending_detached if self._pending else self._follows_blank
@@ -519,6 +537,20 @@ class RowFilter:
                 TEXT_ONLY, self._file, lines[int(is_suspect.argmax())], int(is_suspect.sum())
             )
 
+    def _is_complete(self, cells: Sequence[str]) -> bool:
+        """Return True if a row has a cell for every column, and no text in place of a number."""
+        kinds = self._pattern.kinds
+        is_filled = all(cell for cell, kind in zip(cells, kinds, strict=False) if kind)
+        return len(cells) == self._width and is_filled and not compare_kinds(cells, kinds)[1]
+
+    def _is_repeated_label(self, cells: Sequence[str]) -> bool:
+        """Return True if a complete row repeats the label of a supposed footer, and so is data."""
+        if self._is_former or not self._pending or not self._is_complete(cells):
+            return False
+        label = get_first_filled(cells)
+        earlier = (get_first_filled(each) for _, each in self._pending)
+        return self._is_summary(cells) and label in earlier
+
     def _is_summary(self, cells: Sequence[str]) -> bool:
         """Return True for a summary row such as "Total,,375".
 
@@ -530,6 +562,8 @@ class RowFilter:
         if self._pattern.has_total_column and TOTAL_LABEL.fullmatch(cells[0]):
             return True
         label = get_first_filled(cells)
+        if label in self._data_labels:
+            return False
         follows_summary = bool(self._pending) and SUMMARY_LABEL.fullmatch(
             get_first_filled(self._pending[0][1])
         )
@@ -598,8 +632,11 @@ class RowFilter:
                 self._skip(TEXT, line)
             elif tuple(filter(None, cells)) in self._pattern.header_rows:
                 self._skip(REPEATED, line)
+            elif self._is_summary(cells) and (self._is_former or not self._is_complete(cells)):
+                self._skip_summary(line, cells)
             elif self._is_summary(cells):
-                self._skip(TOTALS, line)
+                self._data_labels.add(get_first_filled(cells))
+                yield from self._hold_or_fit(line, cells)
             elif self._is_pending_detached and len(set(labels)) > 1 and not values:
                 raise self._second_table_error(line)
             else:
@@ -757,8 +794,18 @@ class RowFilter:
 
     def _skip_pending(self, template: str) -> None:
         for line, cells in self._pending:
-            self._skip(TOTALS if self._is_summary(cells) else template, line)
+            if not self._is_summary(cells):
+                self._skip(template, line)
+            elif len(self._pending) > MAX_SUMMARY_LINES:
+                self._skip_summary(line, cells)
+            else:
+                self._skip(TOTALS, line)
         self._pending = []
+
+    def _skip_summary(self, line: int, cells: Sequence[str]) -> None:
+        self._skip(TOTALS, line)
+        if self._is_former and self._is_complete(cells):
+            self._irregular.doubtful_totals.append((self._file, line))
 
     def _second_table_error(self, line: int) -> DataError:
         remedy = "save each table in a file of its own"

@@ -1,7 +1,7 @@
 """Detection of a spreadsheet's subtotals whose label, such as "North Total", is in a text column.
 
-The label alone proves nothing, because "Total knee replacement" is a category. The numbers of such
-rows must also be the sums of the rows above them.
+The label alone proves nothing, because "Total knee replacement" is a category. Such rows must also
+be the sums of their neighbours in some column, and even then the owner is asked.
 """
 
 from __future__ import annotations
@@ -9,7 +9,8 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable, Sequence
-from typing import Final
+from itertools import compress
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -32,10 +33,21 @@ RELATIVE_TOLERANCE: Final = 1e-4
 MAX_NESTED_GROUPS: Final = 1000
 """Number of earlier subtotals that one of a higher level can span. It keeps the work linear."""
 
-MAX_EXCESS_MISSES: Final = 20
-"""The search ends once the labelled rows that are no sums outnumber the sums by this many."""
-
 Columns = Sequence[Sequence[str]]
+Blocks = Iterable[tuple[Sequence[int], Columns]]
+"""The lines and the columns of each block of a table."""
+
+
+class Subtotals(NamedTuple):
+    """The `lines` of the labelled rows that are sums of their neighbours.
+
+    One row can be a sum by chance, so they `are_likely` only if most labelled rows are sums in one
+    column. `is_last_total` is true for a single last line that adds up most columns.
+    """
+
+    lines: frozenset[int] = frozenset()
+    are_likely: bool = False
+    is_last_total: bool = False
 
 
 def mentions_total(text: str) -> bool:
@@ -55,48 +67,81 @@ def mark_total_labels(columns: Columns) -> NDArray[np.bool_]:
     return is_labelled
 
 
-def find_subtotals(blocks: Iterable[tuple[Sequence[int], Columns]], decimal_mark: str) -> set[int]:
-    """Return the lines of a table's subtotals, given the lines and the columns of each block.
-
-    One row can be a sum by chance, so most labelled rows must be sums of several values.
-    """
-    subtotals = set()
-    n_proofs = 0
-    n_misses = 0
-    # Each column's running sum and number of nonzero values at the start of each group.
-    starts: list[Floats] = []
-    for lines, columns in blocks:
+def find_subtotals(blocks: Blocks, decimal_mark: str) -> Subtotals:
+    """Find the labelled rows that add up the rows above them, or those below them."""
+    lines: list[int] = []
+    own = []
+    # Each column's running sum and number of nonzero values at the start, at each labelled row and
+    # at the end. They have the shape (n, 2, n_columns).
+    bounds: list[Floats] = []
+    for block_lines, columns in blocks:
         is_labelled = mark_total_labels(columns)
-        values = np.column_stack([_parse_numbers(cells, decimal_mark) for cells in columns])
+        values = np.column_stack([parse_terms(cells, decimal_mark) for cells in columns])
         terms = np.where(is_labelled[:, None], 0.0, values)
-        if not starts:
-            previous = np.zeros((2, len(columns)))
-            starts.append(previous)
-        running = previous + np.cumsum(np.stack([terms, terms != 0], axis=1), axis=0)
-        previous = running[-1]
-        for row in np.flatnonzero(is_labelled).tolist():
-            groups = running[row] - np.array([starts[0], *starts[-MAX_NESTED_GROUPS:]])
-            n_terms = _count_summed_values(values[row], groups)
-            starts.append(running[row])
-            if n_terms:
-                subtotals.add(lines[row])
-            n_proofs += n_terms > 1
-            n_misses += n_terms == 0
-            if n_misses > n_proofs + MAX_EXCESS_MISSES:
-                return set()
-    return subtotals if n_proofs > n_misses else set()
+        if not bounds:
+            total = np.zeros((1, 2, len(columns)))
+            bounds.append(total)
+        running = total + np.cumsum(np.stack([terms, terms != 0], axis=1), axis=0)
+        total = running[-1:]
+        bounds.append(running[is_labelled])
+        own.append(values[is_labelled])
+        lines += compress(block_lines, is_labelled)
+    if not lines:
+        return Subtotals()
+
+    values = np.concatenate(own)
+    running = np.concatenate([*bounds, total])
+    # A subtotal above its group is one below it if the table is read backwards.
+    above = _match_sums(values, running[:-1])
+    below = _match_sums(values[::-1], (total - running)[:0:-1])
+    if below.n_proofs > above.n_proofs:
+        return Subtotals(frozenset(compress(reversed(lines), below.is_sum)), below.are_likely)
+    is_last = above.are_likely and lines == [block_lines[-1]]
+    is_last_total = is_last and 2 * above.n_columns > int(np.count_nonzero(values))
+    return Subtotals(frozenset(compress(lines, above.is_sum)), above.are_likely, is_last_total)
 
 
-def _count_summed_values(row: Floats, groups: Floats) -> int:
-    """Return the number of values that a row adds up, or 0 unless most of its numbers are the sums
-    of one group. `groups` holds sums and counts, with shape (n_groups, 2, n_columns).
+class _Matches(NamedTuple):
+    """A mask of the labelled rows that are sums, the most sums of several values in one column, and
+    the number of columns that hold such sums.
     """
-    is_sum = np.isclose(groups[:, 0], row, rtol=RELATIVE_TOLERANCE, atol=0.0) & (row != 0)
-    is_match = 2 * is_sum.sum(axis=1) > np.count_nonzero(row)
-    return int((groups[:, 1] * is_sum)[is_match].max(initial=0))
+
+    is_sum: NDArray[np.bool_]
+    n_proofs: int
+    n_columns: int
+    are_likely: bool
 
 
-def _parse_numbers(cells: Sequence[str], decimal_mark: str) -> Floats:
+def _match_sums(values: Floats, running: Floats) -> _Matches:
+    """Compare the labelled rows' `values` (n, d) with the rows before them. `running` (n + 1, 2, d)
+    holds the running sums and counts at the start and at each of these rows.
+    """
+    n_terms = np.maximum(
+        _count_terms(values, running[1:] - running[:-1]), _count_terms(values, running[1:])
+    )
+    n_proofs = (n_terms > 1).sum(axis=0)
+    n_misses = ((n_terms == 0) & (values != 0)).sum(axis=0)
+    is_summed = 2 * n_proofs > n_proofs.max()
+    values = values[:, is_summed]
+    running = running[:, :, is_summed]
+    is_sum = n_terms[:, is_summed].any(axis=1) | (is_summed.any() & ~values.any(axis=1))
+    are_likely = bool((n_proofs > n_misses).any())
+    for span in range(2, min(len(values), MAX_NESTED_GROUPS) + 1) if are_likely else ():
+        rows = span - 1 + np.flatnonzero(~is_sum[span - 1 :])
+        groups = running[rows + 1] - running[rows + 1 - span]
+        is_sum[rows] = _count_terms(values[rows], groups).any(axis=1)
+    return _Matches(is_sum, int(n_proofs.max()), int(is_summed.sum()), are_likely)
+
+
+def _count_terms(values: Floats, groups: Floats) -> Floats:
+    """Return the number of terms that each nonzero value adds up, or 0 if it is not the sum of its
+    group. `groups` holds sums and counts, with shape (n, 2, d).
+    """
+    is_sum = np.isclose(groups[:, 0], values, rtol=RELATIVE_TOLERANCE, atol=0.0) & (values != 0)
+    return np.where(is_sum, groups[:, 1], 0.0)
+
+
+def parse_terms(cells: Sequence[str], decimal_mark: str) -> Floats:
     """Return the numbers of a column, with 0 for every other cell."""
     values = parse_plain_numbers(cells, decimal_mark) if decimal_mark == "." else None
     if values is None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import csv
 import io
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -23,12 +23,15 @@ from ..cells.cell_type_detection import COMMENT
 from ..cells.fast_numbers import LazyCells, starts_from_ends, to_code_points
 from ..formats.conversion_to_csv import MAX_FILE_COLUMNS, ConvertedText
 from ..growing_file_reader import ProgressCallback, open_prefix
+from ..reading import KEEP, SKIP, get_answer, get_reading
 from ..source_spec import Source
+from .former_subtotals import find_former_subtotals
 from .header_detection import RARE_SEPARATORS, Sample
 from .line_reader import LineReader
 from .non_data_row_filter import (
     DAMAGE_MARK,
     SUBTOTALS,
+    TOTALS,
     IrregularLines,
     Record,
     RowFilter,
@@ -44,7 +47,7 @@ from .quoted_cells import (
     parse_quoted,
     split_line,
 )
-from .subtotals import find_subtotals, mark_total_labels, mentions_total
+from .subtotals import Blocks, find_subtotals, mark_total_labels, mentions_total
 from .text_layouts import LineConverter, detect_line_converter
 
 MAX_LINE_CHARACTERS: Final = 1024 * 1024
@@ -113,6 +116,9 @@ class Dialect:
     convert_line: LineConverter | None = None
     gap: Gap = NO_GAP
 
+    ascii_after: int | None = None
+    """The line after which only ASCII rows are read, because the encoding is in question."""
+
 
 @dataclass(frozen=True, slots=True)
 class Block:
@@ -179,30 +185,60 @@ def iter_blocks(
     if dialect.pattern is None:
         yield from _split_blocks(source, dialect, width, on_progress, None, irregular)
         return
-    rows = RowFilter(source.label, width, dialect.pattern, irregular)
-    subtotals: set[int] | None = None
+    answer = get_answer(source, "totals")
+    if answer not in (None, SKIP, KEEP):
+        raise DataError(f"#totals= takes {SKIP} or {KEEP}.", f"write #totals={SKIP}")
+    is_former = answer is None and "totals" in get_reading(source).former
+    rows = RowFilter(source.label, width, dialect.pattern, irregular, is_former=is_former)
+    skipped: Collection[int] | None = () if answer == KEEP else None
     for block in _split_blocks(source, dialect, width, on_progress, rows, irregular):
-        if subtotals is None and rows.may_have_subtotal and mark_total_labels(block.columns).any():
-            subtotals = _find_subtotals(source, dialect, width)
-        if subtotals:
-            for line in sorted(subtotals.intersection(block.lines)):
-                irregular.add(SUBTOTALS, source.label, line)
-            block = block.select([line not in subtotals for line in block.lines])
+        if skipped is None and rows.may_have_subtotal and mark_total_labels(block.columns).any():
+            skipped = _select_subtotals(source, dialect, width, irregular, is_former=is_former)
+        if skipped:
+            block = block.select([line not in skipped for line in block.lines])
+        if dialect.ascii_after is not None:
+            block = _select_ascii_rows(block, dialect.ascii_after)
         if block.lines:
             rows.note_text_only_rows(block.lines, block.columns)
             yield block
 
 
-def _find_subtotals(source: Source, dialect: Dialect, width: int) -> set[int]:
-    """Return the lines of a file's subtotals, from a pass of their own."""
+def _select_ascii_rows(block: Block, after: int) -> Block:
+    texts = map("".join, zip(*block.columns, strict=True))
+    pairs = zip(block.lines, texts, strict=True)
+    return block.select([line <= after or text.isascii() for line, text in pairs])
+
+
+def _select_subtotals(
+    source: Source, dialect: Dialect, width: int, irregular: IrregularLines, *, is_former: bool
+) -> frozenset[int]:
+    """Return the lines that are skipped as subtotals, and record those that raise a question."""
     assert dialect.pattern is not None
-    ignored = IrregularLines()
     # Every subtotal ends a group, so the filter must keep even those that it recognizes.
     pattern = replace(dialect.pattern, has_summary_rows=True)
-    rows = RowFilter(source.label, width, pattern, ignored)
-    blocks = _split_blocks(source, dialect, width, None, rows, ignored)
     decimal_mark = "," if dialect.separator == ";" else "."
-    return find_subtotals(((block.lines, block.columns) for block in blocks), decimal_mark)
+
+    def read_blocks() -> Blocks:
+        ignored = IrregularLines()
+        rows = RowFilter(source.label, width, pattern, ignored)
+        blocks = _split_blocks(source, dialect, width, None, rows, ignored)
+        return ((block.lines, block.columns) for block in blocks)
+
+    found = find_subtotals(read_blocks(), decimal_mark)
+    skipped = found.lines
+    if is_former:
+        skipped = frozenset(find_former_subtotals(read_blocks(), decimal_mark))
+    if not (found.is_last_total or get_answer(source, "totals")):
+        suspected = found.lines if found.are_likely else frozenset()
+        if not is_former:
+            # The rows that work has already read stay until the owner answers.
+            last_line = get_reading(source).last_line or 0
+            skipped = frozenset(line for line in suspected if line > last_line)
+        irregular.doubtful_totals += [(source.label, line) for line in sorted(suspected | skipped)]
+    for line in sorted(skipped):
+        irregular.add(TOTALS if found.is_last_total else SUBTOTALS, source.label, line)
+    irregular.n_subtotals += len(skipped)
+    return skipped
 
 
 def _split_blocks(

@@ -6,23 +6,29 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
+
+import msgspec
 
 from ....learning.errors import DataError, describe_os_error
 from ....learning.measurement_units import needs_unit_conversion
 from ....text.formatting import format_list
+from ....text.reading_doubt import ReadingDoubt
 from ..delimited.non_data_row_filter import IrregularLines
 from ..delimited.tokenizer import Block
-from ..file_listing import FileListing, measure_text_size
+from ..file_listing import FileListing, measure_text_size, name_files
 from ..formats.conversion_to_csv import check_column_count, check_text_size
 from ..growing_file_reader import ProgressCallback
+from ..reading import ALL_ROWS, get_answer, get_reading
 from ..source_spec import Source
-from ..text_table import EmptyTable, Table
-from .overlapping_files import Overlap, find_overlaps
+from ..table_questions import describe_question
+from ..text_table import EmptyTable, FolderReading, Table
+from .overlapping_files import find_overlaps
 from .repeated_files import Repetition, find_repetitions
+from .shared_rows import SharedRows
 
 MAX_FILES: Final = 5000
 """Maximum number of files in one source: more than ten years of daily files."""
@@ -50,13 +56,14 @@ SELECT_HINT: Final = (
 class _ConcatenatedRows:
     tables: Sequence[Table]
     names: Sequence[str]
-    overlaps: Sequence[Overlap]
+    skipped: Sequence[Sequence[int]]
+    """The lines of each table that are left out."""
 
     def blocks(
         self, on_progress: ProgressCallback | None, irregular: IrregularLines
     ) -> Iterator[Block]:
         for index, table in enumerate(self.tables):
-            repeated = {line for each in self.overlaps if each.copy is table for line in each.lines}
+            repeated = set(self.skipped[index])
             for block in table.blocks(None, irregular):
                 if repeated:
                     block = block.select([line not in repeated for line in block.lines])
@@ -84,33 +91,42 @@ def concatenate_files(
     The table's notes account for every entry of the listing, as read, skipped or repeated. Raises
     DataError if no file has rows, or if their columns or number formats are incompatible.
     """
+    file_names = name_files(listing.files)
     if source.newest_bytes is not None:
         listing = replace(listing, files=_select_newest(listing.files, source.newest_bytes))
     opened = list(_open_files(source, listing.files, read, is_growing=is_growing))
     if not opened:
-        skipped = "".join(f" {note}" for note in _describe_skipped(listing, opened))
+        reasons = "".join(f" {note}" for note in _describe_skipped(listing, opened))
         raise DataError(
-            f"There is no file with rows in the folder or pattern {source.location}.{skipped}",
+            f"There is no file with rows in the folder or pattern {source.location}.{reasons}",
             _advise_on_folder(source, listing),
         )
+    reading = get_reading(source)
+    files = {file_names[table.source.path]: table for table in opened}
+    present = {name: table for name, table in files.items() if name not in reading.waiting_files}
     try:
-        repetitions = find_repetitions(opened)
-        copies = [repetition.copy.source for repetition in repetitions if repetition.is_complete]
-        tables = [table for table in opened if table.source not in copies]
-        overlaps = find_overlaps(tables, repetitions) if len(tables) > 1 else []
+        selection = _select_rows(source, files)
+        questions = selection.questions
+        has_waiting_rows = len(present) < len(files) and bool(questions)
+        if has_waiting_rows and reading.holds_back and present:
+            selection = _select_rows(source, present)
     except OSError as error:
         raise DataError(
             f"{error.filename or 'A file'} cannot be read: {describe_os_error(error)}."
         ) from None
-    copies += [overlap.copy.source for overlap in overlaps]
-    _check_compatible(tables)
+    tables = list(selection.files.values())
+    skipped = selection.folder.skipped
     names = tuple(dict.fromkeys(name for table in tables for name in table.names))
     check_column_count(source.label, len(names))
     notes = [
         f"Files read: {len(tables):,}, from {tables[0].source.label} to {tables[-1].source.label}."
     ]
     notes += _describe_skipped(listing, opened)
-    notes += _describe_repetitions(repetitions, overlaps, tables)
+    notes += _describe_repetitions(selection.copies, skipped, tables)
+    notes += [
+        describe_question(source, question, has_waiting_rows=has_waiting_rows)
+        for question in questions
+    ]
     if partial := [name for name in names if any(name not in table.names for table in tables)]:
         notes.append(f"Some files lack {', '.join(partial[:12])}; those cells count as missing.")
     notes += list(dict.fromkeys(note for table in tables for note in table.notes))[:MAX_NOTES]
@@ -121,8 +137,67 @@ def concatenate_files(
         tables[0].has_decimal_comma,
         None,
         units=_merge_units(tables, names),
-        derived=_ConcatenatedRows(tables, names, overlaps),
-        skipped_copies=tuple(copy.label for copy in copies),
+        derived=_ConcatenatedRows(
+            tables, names, [skipped.get(name, ()) for name in selection.files]
+        ),
+        skipped_copies=(*(each.copy.source.label for each in selection.copies), *skipped),
+        folder=selection.folder,
+    )
+
+
+class _Selection(NamedTuple):
+    """The files of a folder that are read, the `copies` that are not, and the open questions."""
+
+    files: dict[str, Table]
+    copies: list[Repetition]
+    folder: FolderReading
+    questions: list[ReadingDoubt]
+
+
+def _select_rows(source: Source, opened: Mapping[str, Table]) -> _Selection:
+    """Apply the owner's answer about the rows that files share, or else the likelier one. Raises
+    DataError and OSError.
+    """
+    reading = get_reading(source)
+    answer = get_answer(source, "files")
+    repetitions = [] if answer == ALL_ROWS else find_repetitions(list(opened.values()))
+    copies = [repetition for repetition in repetitions if repetition.is_complete]
+    copied = {repetition.copy.source.path for repetition in copies}
+    files = {name: table for name, table in opened.items() if table.source.path not in copied}
+    tables = list(files.values())
+    _check_compatible(tables)
+    order = [name for name in dict.fromkeys([*reading.files, *files]) if name in files]
+
+    ambiguous = [name for name, table in files.items() if table.encoding_question is not None]
+    questions = [_ask_about_code_page(files[name]) for name in ambiguous[:1]]
+    doubtful = [] if "encoding" in reading.former else ambiguous
+    skipped: dict[str, list[int]] = {}
+    if answer != ALL_ROWS and len(tables) > 1:
+        shared = SharedRows({name: files[name] for name in order}, answer)
+        sharing = [] if answer else shared.list_sharing_files()
+        doubtful += sharing
+        if sharing:
+            questions.append(shared.build_question(sharing))
+        is_settled = reading.files and set(sharing).isdisjoint(reading.waiting_files)
+        if not answer and "files" in reading.former:
+            names = {table.source.path: name for name, table in files.items()}
+            for overlap in find_overlaps(tables, repetitions):
+                skipped.setdefault(names[overlap.copy.source.path], []).extend(overlap.lines)
+        elif not answer and is_settled:
+            skipped = shared.select_repeated_lines(reading.skipped_lines)
+        elif answer or (sharing and questions[-1].likely):
+            skipped = shared.find_replaced_lines()
+    return _Selection(files, copies, FolderReading(order, doubtful, skipped), questions)
+
+
+def _ask_about_code_page(table: Table) -> ReadingDoubt:
+    """Return a file's question about its encoding, with answers that spare the Unicode files."""
+    question = table.encoding_question
+    assert question is not None
+    return msgspec.structs.replace(
+        question,
+        if_yes={"codepage": question.if_yes["encoding"]},
+        if_no={"codepage": question.if_no["encoding"]},
     )
 
 
@@ -186,43 +261,25 @@ def _describe_skipped(listing: FileListing, opened: Sequence[Table]) -> list[str
 
 
 def _describe_repetitions(
-    repetitions: Sequence[Repetition], overlaps: Sequence[Overlap], tables: Sequence[Table]
+    copies: Sequence[Repetition], skipped: Mapping[str, Sequence[int]], tables: Sequence[Table]
 ) -> list[str]:
-    """Return notes on the copies and rows that were skipped, and on the files that were read
-    although they seem to repeat rows.
+    """Return notes on the copies and rows that were skipped, and on the conflict copies that were
+    read.
     """
-    skipped = []
-    overlapping = []
-    for repetition in repetitions:
-        pair = f"{repetition.copy.source.label} repeats {repetition.original.source.label}"
-        if repetition.is_complete:
-            skipped.append(pair)
-        elif not any(overlap.copy is repetition.copy for overlap in overlaps):
-            overlapping.append(pair)
-    compared = {
-        table.source.label
-        for repetition in repetitions
-        for table in (repetition.copy, repetition.original)
-    }
-    conflicts = [
-        table.source.label
-        for table in tables
-        if CONFLICT_NAME.search(table.source.label) and table.source.label not in compared
-    ]
+    pairs = [f"{each.copy.source.label} repeats {each.original.source.label}" for each in copies]
+    originals = {each.original.source.label for each in copies}
+    labels = [table.source.label for table in tables if table.source.label not in originals]
+    conflicts = list(filter(CONFLICT_NAME.search, labels))
     notes = []
+    if pairs:
+        notes.append(
+            f"Files skipped because another file holds all their rows: {len(pairs):,} ({format_list(pairs, MAX_NAMED)}). "
+            f"If they are snapshots, add '#files={ALL_ROWS}' to the folder's name."
+        )
     if skipped:
+        n_rows = sum(len(set(lines)) for lines in skipped.values())
         notes.append(
-            f"Files skipped because another file holds all their rows: {len(skipped):,} ({format_list(skipped, MAX_NAMED)})."
-        )
-    if overlaps:
-        n_rows = sum(len(overlap.lines) for overlap in overlaps)
-        pairs = [f"{each.copy.source.label} and {each.original.source.label}" for each in overlaps]
-        notes.append(
-            f"Rows read once although two files hold them: {n_rows:,} ({format_list(pairs, MAX_NAMED)})."
-        )
-    if overlapping:
-        notes.append(
-            f"Some rows are read twice, because files begin alike: {format_list(overlapping, MAX_NAMED)}. Merge or remove the copies."
+            f"Rows skipped because another file holds their records: {n_rows:,} (in {format_list(list(skipped), MAX_NAMED)})."
         )
     if conflicts:
         notes.append(

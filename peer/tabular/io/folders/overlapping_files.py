@@ -1,4 +1,7 @@
-"""Detection of exports whose periods overlap, so that one file has rows of another.
+"""The rows of overlapping exports that release 0.16.0 skipped without asking.
+
+Only the migration of its datasets and the rereading of its snapshots use this detector.
+`shared_rows.py` has the present rule.
 
 Files are compared by their text and never by name, as in `repeated_files.py`.
 """

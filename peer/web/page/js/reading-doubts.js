@@ -1,14 +1,39 @@
 // Questions about how a task or study reads the owner's file, such as the century of a two-digit year.
 
+import { post } from "./api.js";
 import { createInput, createSelect, renderField } from "./controls.js";
 import { h } from "./dom.js";
 
 const ANSWERS = [["", "Not answered"], ["if_yes", "Yes"], ["if_no", "No"]];
 
+function getLikelyAnswer({ likely }) {
+	if (likely == null) return "";
+	return likely ? "if_yes" : "if_no";
+}
+
+/** Render a question about a whole table. Its dataset stores the answer, so all of its work follows. */
+export function renderTableAnswers(id, doubt, onsaved) {
+	const select = createSelect(id, ANSWERS.slice(1), getLikelyAnswer(doubt));
+	const outcome = h("p", { role: "status" });
+	async function onclick() {
+		const options = Object.entries(doubt[select.value]).map(([name, value]) => `#${name}=${encodeURIComponent(value)}`);
+		try {
+			await post("/datasets", { source: doubt.source + options.join("") });
+			outcome.textContent = "The answer was saved for this dataset.";
+			await onsaved?.();
+		} catch (error) {
+			outcome.textContent = error.details?.plain ?? error.message;
+		}
+	}
+	const button = h("button", { type: "button", class: "button plain", id: `${id}-save`, onclick }, "Save the answer");
+	return h("div", { class: "stack" }, renderField(doubt.question, select), h("div", {}, button), outcome);
+}
+
 /** Create the field that answers a doubt, and a function that returns its answer as mapping entries. */
 function createAnswerField(id, doubt, onchange) {
+	if (doubt.source) return { field: renderTableAnswers(id, doubt, onchange), read: () => ({}) };
 	if (!doubt.year) {
-		const select = createSelect(id, ANSWERS, "", onchange);
+		const select = createSelect(id, ANSWERS, getLikelyAnswer(doubt), onchange);
 		return { field: renderField(doubt.question, select), read: () => doubt[select.value] };
 	}
 	// The daemon checks the year, so a mistyped one is refused instead of ignored.

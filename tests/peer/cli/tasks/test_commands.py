@@ -166,10 +166,7 @@ def test_dry_run_shows_the_card_and_creates_nothing(chinwag, ready):
 
 def test_map_option_applies_to_authors_data(chinwag: Run, ready: Any, file: Path) -> None:
     file.write_text(CSV + "-200,1500,south,no\n")
-    assert (
-        "If it was measured: chinwag task new NAME --map temp:-200=-200"
-        in chinwag("data", "check").out
-    )
+    assert "If not: chinwag task new NAME --map temp:-200=-200" in chinwag("data", "check").out
     assert "-200 to 26" in chinwag("data", "check", "--map", "temp:-200=-200").out
     assert chinwag("task", "new", "pump-faults", "--yes", "--map", "temp:-200=-200").code == 0
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {

@@ -8,8 +8,11 @@ import pytest
 
 from peer.learning.errors import DataError
 from peer.tabular.io.delimited.non_data_row_filter import IrregularLines
+from peer.tabular.io.file_validation import LEGACY_ENCODING
 from peer.tabular.io.table import read_table
+from peer.tabular.io.table_questions import find_question
 from peer.tabular.io.text_encodings import UTF_8, guess_encoding, sample_cells
+from peer.text.user_messages import get_cause
 
 TABLES = {
     "cp1252": (
@@ -52,10 +55,6 @@ WESTERN = {
 }
 
 
-MISREAD = {"units", "an odd name"}
-"""The Western tables for which the library guesses another code page."""
-
-
 def read_cells(source):
     table = read_table(source)
     rows = [row for block in table.blocks() for row in zip(*block.columns, strict=True)]
@@ -67,13 +66,28 @@ def split_lines(lines):
 
 
 @pytest.mark.parametrize("page", TABLES)
-def test_legacy_encoding_is_guessed(make_file, page):
+def test_legacy_encoding_is_guessed_or_offered(make_file, page):
     source = make_file("\r\n".join([*TABLES[page], ""]).encode(page))
+    [note] = read_table(source).notes
+    question = find_question([note], "encoding")
+    if question is None:
+        assert get_cause(note) == LEGACY_ENCODING
+    elif page != "cp1252":
+        source = question.format_source(question.if_no)
     assert read_cells(source) == split_lines(TABLES[page])
-    assert "is not UTF-8; it was read as" in read_table(source).notes[0]
 
 
-@pytest.mark.parametrize("kind", sorted(WESTERN.keys() - MISREAD))
+def test_answer_about_a_folder_spares_its_unicode_files(tmp_path):
+    (tmp_path / "1.csv").write_text("n,city\n1,Zürich\n2,Bern\n", "utf-8")
+    (tmp_path / "2.csv").write_text("n,city\n3,Genève\n4,Bern\n", "cp1252")
+    question = find_question(read_table(tmp_path).notes, "codepage")
+    for answer, city in ((question.if_yes, "Genève"), (question.if_no, "Genčve")):
+        source = question.format_source(answer)
+        assert [row[1] for row in read_cells(source)[1::2]] == ["Zürich", city]
+        assert find_question(read_table(source).notes, "codepage") is None
+
+
+@pytest.mark.parametrize("kind", WESTERN)
 def test_few_western_characters_are_guessed(make_file, kind):
     source = make_file("\n".join([*WESTERN[kind], ""]).encode("cp1252"))
     assert read_cells(source) == split_lines(WESTERN[kind])
@@ -109,7 +123,7 @@ def test_unknown_encoding_is_refused(make_file, name):
 
 def test_character_that_is_still_being_written_does_not_change_the_guess():
     text = "Ort,Größe\n1,Köln\n2,Mü".encode()[:-1]
-    assert guess_encoding(sample_cells([text[:7], text[7:]])) == UTF_8
+    assert guess_encoding(sample_cells([text[:7], text[7:]])).codec == UTF_8
 
 
 def test_first_accent_may_come_late(make_file):

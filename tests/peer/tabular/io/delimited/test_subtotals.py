@@ -7,6 +7,7 @@ import pytest
 from peer.learning.errors import DataError
 from peer.tabular.io.delimited import tokenizer
 from peer.tabular.io.table import read_table
+from peer.tabular.io.table_questions import find_question
 from peer.tabular.private_reading import check_private_table
 from peer.tabular.profiling.number_format_inference import infer_column_formats
 
@@ -30,7 +31,9 @@ def add_up(label, rows):
 @pytest.mark.parametrize(
     "options", [{}, {"sep": ";", "decimal": ","}, {"float_format": "{:,.2f}".format}]
 )
-def test_subtotals_of_every_level_are_skipped(tmp_path, monkeypatch, label, options):
+def test_subtotals_of_every_level_are_skipped_unless_the_owner_keeps_them(
+    tmp_path, monkeypatch, label, options
+):
     monkeypatch.setattr(tokenizer, "BLOCK_CHARACTERS", 2000)
     stays = make_stays([400, 1, 30, 20])
     parts = []
@@ -44,6 +47,44 @@ def test_subtotals_of_every_level_are_skipped(tmp_path, monkeypatch, label, opti
     assert any("skipped, starting at line" in note for note in table.notes)
     with pytest.raises(DataError, match="subtotals"):
         check_private_table(table, {}, "")
+    assert find_totals_question(tmp_path / "stays.csv").likely
+    assert len(read_rows(f"{tmp_path}/stays.csv#totals=skip")) == len(stays)
+    assert len(read_rows(f"{tmp_path}/stays.csv#totals=keep")) >= len(stays) + 4
+    for answer in ("skip", "keep"):
+        assert find_totals_question(f"{tmp_path}/stays.csv#totals={answer}") is None
+
+
+def find_totals_question(source):
+    return find_question(infer_column_formats(read_table(source)).notes, "totals")
+
+
+@pytest.mark.parametrize("is_above", [False, True])
+def test_sum_in_one_column_raises_the_question(tmp_path, is_above):
+    stays = make_stays([15] * 4).assign(year=2026, days=3)
+    parts = []
+    for ward, rows in stays.groupby("ward"):
+        total = add_up(f"{ward} Total", rows).assign(year=2026, days=3)
+        parts += [total, rows] if is_above else [rows, total]
+    pd.concat(parts).to_csv(tmp_path / "stays.csv", index=False)
+    assert find_totals_question(tmp_path / "stays.csv") is not None
+    assert [row[0] for row in read_rows(tmp_path / "stays.csv")] == list(stays.ward)
+
+
+@pytest.mark.parametrize("label", ["Total", "Maximum"])
+@pytest.mark.parametrize("sizes", [(500, 500, 0), (500, 2, 0), (400, 1, 30), (400, 6000, 30)])
+def test_sorted_category_with_the_label_of_a_summary_is_data(tmp_path, label, sizes):
+    stays = make_stays([*sizes, 0]).replace("North", label)
+    stays.to_csv(tmp_path / "stays.csv", index=False)
+    assert len(read_rows(tmp_path / "stays.csv")) == len(stays)
+    assert find_totals_question(tmp_path / "stays.csv") is None
+
+
+@pytest.mark.parametrize("label", ["Total", "Total 2026"])
+def test_last_line_of_totals_is_skipped_without_a_question(tmp_path, label):
+    stays = make_stays([15] * 4)
+    pd.concat([stays, add_up(label, stays)]).to_csv(tmp_path / "stays.csv", index=False)
+    assert len(read_rows(tmp_path / "stays.csv")) == len(stays)
+    assert find_totals_question(tmp_path / "stays.csv") is None
 
 
 @pytest.mark.parametrize("share", [0.01, 0.3, 0.7])
@@ -57,6 +98,7 @@ def test_category_that_is_named_total_is_kept(tmp_path, share):
     }
     pd.DataFrame(columns).to_csv(tmp_path / "knees.csv", index=False)
     assert len(read_rows(tmp_path / "knees.csv")) == 500
+    assert find_totals_question(tmp_path / "knees.csv") is None
 
 
 @pytest.mark.parametrize(
