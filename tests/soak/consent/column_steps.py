@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from random import Random
 
 from peer.text.errors import Exit
 
@@ -11,9 +12,10 @@ SPELLINGS = ("lab", "LAB", "Lab")
 class ColumnSteps:
     """Withholds and releases `lab`, changes files, runs commands at once, and joins by columns."""
 
-    def __init__(self, history, random):
+    def __init__(self, history, seed):
         self._history = history
-        self._random = random
+        self._random = Random(f"columns {seed}")
+        self._study_random = Random(f"study {seed}")
         self._n_vertical_tasks = 0
         self._age = 0
 
@@ -26,6 +28,11 @@ class ColumnSteps:
         steps += [self._join_by_columns] * (not model.is_paused and self._n_vertical_tasks < 2)
         risk = model.work.get("risk")
         steps += [self._race] * 2 * (risk is not None and risk.state == "accepted")
+        study = model.work.get("cohort")
+        is_read = study is not None and study.state == "accepted" and not study.withheld
+        if is_read and not study.is_reviewed and self._study_random.random() < 0.3:
+            self._withhold_from_study(study)
+            return True
         if self._random.random() > 0.3:
             return False
         self._random.choice(steps)()
@@ -56,6 +63,10 @@ class ColumnSteps:
         self._history.model.withheld |= {"lab"}
         self._type("data", "withhold", self._random.choice(SPELLINGS))
 
+    def _withhold_from_study(self, study):
+        self._history.model.accept(study, withhold=["lab"])
+        self._type("study", "accept", "cohort", "--map", "lab=NA", "--yes")
+
     def _release(self):
         self._history.model.withheld -= {"lab"}
         self._type("data", "withhold", "--remove", self._random.choice(SPELLINGS))
@@ -68,7 +79,8 @@ class ColumnSteps:
     def _race(self):
         """Withhold `lab` from a running task while another request accepts that task again."""
         history = self._history
-        bodies = [{"map": {"lab": "NA"}}, {"map": {"age": "age"}, "class_weight": "balanced"}]
+        weight = "none" if self._read_class_weight() == "balanced" else "balanced"
+        bodies = [{"map": {"lab": "NA"}}, {"map": {"age": "age"}, "class_weight": weight}]
         self._random.shuffle(bodies)
         history.log.append(f"at once: {bodies}")
 
@@ -81,6 +93,10 @@ class ColumnSteps:
         for status, content in history.network.loop.run_until_complete(send_both()):
             assert status == 200, json.loads(content)
         history.model.accept(history.model.work["risk"], withhold=["lab"])
+        assert self._read_class_weight() == weight, "one request has undone the other"
+
+    def _read_class_weight(self):
+        return self._history.owner.daemon.sources.config.tasks["risk"].class_weight
 
     def _join_by_columns(self):
         """Offer a table, perhaps withhold one of its columns, and answer the lead's task."""

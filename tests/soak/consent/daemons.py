@@ -64,6 +64,7 @@ class InlineTrainer:
         return False
 
     async def run(self, request):
+        await asyncio.sleep(0)  # Other requests go on while the trainer works.
         try:
             arrays, result = self._runner.run(request.job, request.task, request.arrays)
         except DataError as error:

@@ -66,7 +66,7 @@ class History:
     def __init__(self, network, seed):
         self.network = network
         self.random = Random(seed)
-        self._column_steps = ColumnSteps(self, Random(f"columns {seed}"))
+        self._column_steps = ColumnSteps(self, seed)
         self.author, self.owner, *_ = network.devices
         self.model = Owner(set(NAMES) - {"owner"}, network.now)
         self.log = []

@@ -97,6 +97,7 @@ def test_new_card_contains_schema_but_no_values(chinwag: Run, ready: Any, file: 
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {
         "source": str(file),
         "map": {"temp: unit": "°C"},
+        "share": ["temp: unit"],
     }
     assert "33 training rows, 8 held out." in ran.out
 
@@ -172,6 +173,7 @@ def test_map_option_applies_to_authors_data(chinwag: Run, ready: Any, file: Path
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {
         "source": str(file),
         "map": {"temp:-200": "-200"},
+        "share": ["temp:-200"],
     }
 
 
@@ -193,6 +195,7 @@ def test_units_come_from_header_unless_overridden(chinwag: Run, ready: Any, file
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {
         "source": str(file),
         "map": {"temp (°F): unit": "°C"},
+        "share": ["temp (°F): unit"],
     }
 
 
@@ -237,11 +240,11 @@ def test_non_interactive_consent_requires_yes(
     ran = chinwag(*words)
     assert ran.code == 2
     assert ran.err.splitlines()[-1] == "next: chinwag " + " ".join(words) + " --yes"
-    # Looking up the column mapping for the form changes nothing.
+    # Looking up the column mapping and the inherited terms for the form changes nothing.
     assert not [
         path
         for method, path, _ in ready.asked
-        if method == "POST" and not path.endswith("/mapping")
+        if method == "POST" and not path.endswith(("/mapping", "/inherited"))
     ]
 
 
@@ -302,6 +305,7 @@ def test_accepting_shows_the_card_first(
         "test": str(tmp_path / "test.csv"),
         "holdout": 0.5,
         "map": {"temp": "Temp_C"},
+        "share": ["temp"],
     }
 
 
@@ -466,10 +470,14 @@ def test_unit_option_works_with_or_without_mapping(chinwag: Run, ready: Any) -> 
         chinwag("data", "map", "pump-faults", "temp=Temp_F", "--unit", "temp=°F", "--yes").code == 0
     )
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {
-        "map": {"temp": "Temp_F", "temp: unit": "°F"}
+        "map": {"temp": "Temp_F", "temp: unit": "°F"},
+        "share": ["temp", "temp: unit"],
     }
     assert chinwag("data", "map", "pump-faults", "--unit", "temp=°F", "--yes").code == 0
-    assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {"map": {"temp: unit": "°F"}}
+    assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {
+        "map": {"temp: unit": "°F"},
+        "share": ["temp: unit"],
+    }
     assert chinwag("data", "map", "pump-faults", "--unit", "tmp=°F", "--yes").err.startswith(
         "The task pump-faults has no column 'tmp'"
     )
@@ -539,6 +547,7 @@ def test_mapping_suggestion_repeats_data_option(chinwag: Run, ready: Any, tmp_pa
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {
         "source": own,
         "map": {"fault:Yes": "yes", "temp": "T"},
+        "share": ["fault:Yes", "temp"],
     }
     assert (
         ran.err.splitlines()[-1]
