@@ -10,6 +10,8 @@ from typing import Final
 import numpy as np
 from sklearn.datasets import make_classification
 
+from benchmarks.vectorized import engine
+from benchmarks.vectorized.schedule import Conditions, FullView, meetings
 from peer.learning.encoded_dataset import Rows
 from peer.learning.holdout import split
 from peer.learning.local_statistics import compute_statistics, layout
@@ -18,8 +20,6 @@ from protocol.cards.tasks import Column, Settings, Target, Task
 from scenarios.datasets import card, load_dataset
 from scenarios.scenario import derive_rng
 from scenarios.sources import partition
-from scenarios.vectorized import engine
-from scenarios.vectorized.schedule import Conditions, FullView, meetings
 
 SEEDS: Final = range(1000, 1010)
 TEST_FRACTION: Final = 0.25

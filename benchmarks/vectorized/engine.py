@@ -5,7 +5,7 @@ Only the arithmetic of an exchange is modelled: d = (x_b - x_a) / 2 is added on 
 subtracted on the other, in the order given by `schedule.py`. There are no messages, latencies or
 in-doubt exchanges. Replaying the simulator's exchanges reproduces its statistics bit for bit, and
 an independent schedule gives the same convergence curve
-(tests/scenarios/vectorized/test_engine_matches_simulator.py).
+(tests/benchmarks/vectorized/test_engine_matches_simulator.py).
 
 Averaging is elementwise, so states are split into column slices that each run through all rounds.
 One slice for 100,000 peers fits in the CPU cache, whereas complete states of 20 KB would exceed the

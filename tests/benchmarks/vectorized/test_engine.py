@@ -7,14 +7,14 @@ import math
 import numpy as np
 import pytest
 
+from benchmarks.vectorized.engine import average, flatten_statistics, moments, unflatten_statistics
+from benchmarks.vectorized.schedule import Conditions, FullView, Graph, View, meetings
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit
 from peer.learning.stats.sufficient_statistics import estimate_peer_count, pooled_rows
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 from protocol.cards.tasks import Column, Target, Task
-from scenarios.vectorized.engine import average, flatten_statistics, moments, unflatten_statistics
-from scenarios.vectorized.schedule import Conditions, FullView, Graph, View, meetings
 
 rng = np.random.default_rng(7)
 EVERYTHING = Rows(

@@ -9,20 +9,14 @@ from functools import cache
 import numpy as np
 import pytest
 
-from peer.core.gossip import allreduce_scheduler
-from peer.learning.encoded_dataset import Rows
-from peer.learning.models import fit
-from protocol.cards.tasks import Task
-from scenarios.sim.simulator import NetworkConditions, Outcome, PeerPlan, Simulation, World
-from scenarios.topology import build_regular_graph
-from scenarios.vectorized.engine import (
+from benchmarks.vectorized.engine import (
     AveragingHistory,
     average,
     flatten_statistics,
     moments,
     unflatten_statistics,
 )
-from scenarios.vectorized.schedule import (
+from benchmarks.vectorized.schedule import (
     FullView,
     Graph,
     PeerSampler,
@@ -30,6 +24,12 @@ from scenarios.vectorized.schedule import (
     meetings,
     split_into_layers,
 )
+from peer.core.gossip import allreduce_scheduler
+from peer.learning.encoded_dataset import Rows
+from peer.learning.models import fit
+from protocol.cards.tasks import Task
+from scenarios.sim.simulator import NetworkConditions, Outcome, PeerPlan, Simulation, World
+from scenarios.topology import build_regular_graph
 
 ROUNDS = 20
 """The number of one-second periods compared, starting when all peers are in the same epoch."""

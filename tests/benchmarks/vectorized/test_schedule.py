@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from scenarios.vectorized.schedule import (
+from benchmarks.vectorized.schedule import (
     Conditions,
     FullView,
     Graph,
