@@ -567,11 +567,13 @@ class _FitSimulation(Simulation):
             self._losses.append(Scorer("log_loss").score(model, first.trainer.test))
 
     def _meets_criteria(self, peer: int) -> bool:
-        """Return True if a peer has completed the requested exchanges or its statistics have
-        converged.
+        """Return True if a peer has a model, and has completed the requested exchanges or its
+        statistics have converged.
         """
         host = self.hosts[peer]
         disk = host.disk
+        if self.get_published_model(host) is None:
+            return False
         if "weights" in self.task.parts and not self.task.has_private_sums:
             weights = disk.states.get((self.task_id, "weights"))
             return weights is not None and weights.facts["round"] >= (
