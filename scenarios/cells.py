@@ -70,6 +70,7 @@ class ScenarioFile:
     baselines: tuple[BaselineName, ...] | None = None
     metric: str | None = None
     within: float = DEFAULT_WITHIN
+    target: float | None = None
 
     @property
     def headline(self) -> str:
@@ -111,10 +112,24 @@ class Cell:
     release: Release | None = None
     metric: str | None = None
     within: float = DEFAULT_WITHIN
+    target: float | None = None
 
     def wants_baseline(self, name: str) -> bool:
-        """Return True unless the scenario leaves out the baseline."""
-        return self.baselines is None or name in self.baselines
+        """Return True unless the scenario leaves out the baseline. A named target replaces the
+        pooled one, unless an expectation needs that.
+        """
+        if self.baselines is not None:
+            return name in self.baselines
+        if name == "pooled" and self.target is not None:
+            return any(name in each.baselines for each in filter(self.is_subject_to, self.findings))
+        return True
+
+    def identify_data(self) -> object:
+        """Return a value that is equal for cells with the same pooled rows and test rows."""
+        data = self.data.omit_partition()
+        if data.partition == "iid":
+            return data
+        return data, self.peers.count, self.protocol.horizon
 
     def is_subject_to(self, expectation: Expectation) -> bool:
         """Return True if the cell has the settings to which an expectation is restricted."""

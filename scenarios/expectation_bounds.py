@@ -73,10 +73,15 @@ def _is_vacuous(expectation: Expectation, low: float, high: float) -> bool:
     return at_least <= low and high <= at_most
 
 
+def find_score_range(cell: Cell) -> Range:
+    """Return the range of a cell's scores."""
+    metric = _predict_metric(cell)
+    return Range(*SCORE_RANGES[metric], SCORE_UNITS.get(metric, f"The metric is {metric}."))
+
+
 def _find_range(expectation: Expectation, cell: Cell) -> Range:
     """Return the range of an expectation's measure, less the score that it subtracts."""
-    metric = _predict_metric(cell)
-    score = Range(*SCORE_RANGES[metric], SCORE_UNITS.get(metric, f"The metric is {metric}."))
+    score = find_score_range(cell)
     measure = OTHER_MEASURES.get(expectation.measure, score)
     if expectation.minus is None:
         return measure
@@ -84,7 +89,7 @@ def _find_range(expectation: Expectation, cell: Cell) -> Range:
     high = measure.high - score.low
     first: str = expectation.measure
     second: str = expectation.minus
-    if metric in ERROR_METRICS:
+    if cell.metric in ERROR_METRICS:
         first, second = second, first
     if _is_never_above(second, first):
         low = 0.0

@@ -13,6 +13,7 @@ from peer.text.errors import ControlError, Exit
 
 from . import runner
 from .reporting import results
+from .reporting.expectations import add_target_verdicts
 from .reporting.results import CellResult
 from .scenario import Cell, ScenarioFile, expand_cells, load
 from .sim.trace import TraceEvent
@@ -60,6 +61,11 @@ def replay_cell(source: str, seed: int | None, name: str | None) -> Replay:
             is_same = stored == results.cell_files(_omit_newer_keys(result, old), trace)
         else:
             stored_on = old.on
+    if is_folder and (folder / "result.json").is_file():
+        targets = {each.key: each.target for each in results.load(folder).cells}
+        if result.key in targets:
+            result = msgspec.structs.replace(result, target=targets[result.key])
+            result = add_target_verdicts(cell, result)
     return Replay(result, results.unpack_trace(trace), is_same, stored_on)
 
 

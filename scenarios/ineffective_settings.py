@@ -19,6 +19,7 @@ from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.stored_statistics import MAX_CONTRIBUTORS, may_store_statistics
 
 from .algorithms.user_peer import Peer, get_peer_class
+from .baselines.experiment_baselines import UNMOVED_NOTE
 from .cells import Cell, ScenarioError, ScenarioFile
 from .datasets import SYNTHETIC_SOURCE
 from .expectation_bounds import describe_vacuous_expectations
@@ -361,5 +362,6 @@ def _warn_of_run(cell: Cell, result: CellResult) -> Iterator[str]:
         spread < 1e-6 for _, spread in result.spread
     )
     has_equal_baselines = result.baselines.get("alone") == result.baselines.get("pooled")
-    if has_constant_scores and has_constant_weights and has_equal_baselines:
+    is_unmoved = has_equal_baselines or UNMOVED_NOTE in result.notes
+    if has_constant_scores and has_constant_weights and is_unmoved:
         yield f"[model] train had no effect in the cell {cell.name}. It must change the model in place, or return the new model."

@@ -58,7 +58,7 @@ class Scenario:
     functions, and a topology may be a NetworkX graph or a list of edges. The `source` and the
     `test` set of `data` may each be a pair of arrays or a PyTorch dataset, and its `site` an array.
     Both may also be pandas or polars frames, which a run saves in its folder. `metric` selects the
-    score, and `within` the target's distance from the pooled one.
+    score. `target` names the score to reach, or `within` its distance from the best pooled one.
     `baselines` selects the baselines, and may be empty. `release` names the version of Chinwag
     whose defaults apply, by default this one. To read a scenario file, use `Scenario.load`.
 
@@ -76,6 +76,7 @@ class Scenario:
         release: str | None = None,
         metric: str | None = None,
         within: float | None = None,
+        target: float | None = None,
         **tables: Any,
     ):
         advice = f"Scenario() defines a new scenario. Use Scenario.load({str(name)!r}) to read one."
@@ -93,6 +94,7 @@ class Scenario:
             "release": release,
             "metric": metric,
             "within": within,
+            "target": target,
         }
         base = Path(folder).absolute()
         converter = _TableConverter(base, parse_version(release))
@@ -215,8 +217,7 @@ class Run:
         each swept setting.
 
         The score of a peer without a model is NaN. `seconds_to_target` and `bytes_to_target`
-        describe the whole seed. They are infinite if it never arrived, and NaN without a pooled
-        baseline.
+        describe the whole seed. They are infinite if it never arrived, and NaN without a target.
         """
         try:
             pandas = import_module("pandas")

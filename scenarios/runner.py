@@ -32,7 +32,8 @@ from .baselines.baseline_cache import WHOLE_RUN, BaselineCache, open_cache
 from .cells import Functions
 from .experiments import user_code
 from .reporting import results, tidy_results
-from .reporting.expectations import add_verdicts, judge_over_seeds
+from .reporting.expectations import add_target_verdicts, add_verdicts, judge_over_seeds
+from .reporting.result_comparison import group_by_cell
 from .reporting.results import QUARTERS, CellResult, PeerScore, Results
 from .scenario import Cell, ScenarioError, ScenarioFile, build_world, expand_cells, parse
 from .sim.trace import TraceEvent
@@ -130,13 +131,26 @@ def run(
             if watcher is not None:
                 label = f"{result.cell}, seed {result.seed}"
                 watcher.on_cell_finished(estimate_cost(planned[job[4]]), label)
-    in_order = []
-    for cell in planned:
-        in_order += judge_over_seeds(cell, [completed[cell.name, seed] for seed in chosen])
-    combined = Results(scenario.name, scenario.about, on, tuple(in_order))
+    ordered = [completed[cell.name, seed] for cell in planned for seed in chosen]
+    combined = Results(scenario.name, scenario.about, on, _judge_sweep(planned, ordered))
     results.write(folder, combined)
     tidy_results.write(combined, folder / "tidy.csv")
     return combined
+
+
+def _judge_sweep(cells: Sequence[Cell], ordered: Sequence[CellResult]) -> tuple[CellResult, ...]:
+    """Add the targets and verdicts that depend on other cells or seeds."""
+    score_parameters = user_code.list_score_parameters(cells)
+    tests = {}
+    for cell in cells:
+        parameters = [cell.parameters.get(name) for name in score_parameters]
+        tests[cell.name] = (cell.identify_data(), cell.model.score, parameters)
+    by_cell = group_by_cell(results.share_targets(ordered, lambda result: tests[result.cell]))
+    judged = []
+    for cell in cells:
+        seed_results = [add_target_verdicts(cell, result) for result in by_cell[cell.name]]
+        judged += judge_over_seeds(cell, seed_results)
+    return tuple(judged)
 
 
 def _check_cells(cells: Sequence[Cell], seed: int, on: RunBackend) -> None:
@@ -243,7 +257,7 @@ def run_cell(
     from .sim.trace import pack_trace
 
     result, events, measurements = _run_any_kind(cell, seed, on, cache or BaselineCache())
-    result = msgspec.structs.replace(result, within=cell.within)
+    result = msgspec.structs.replace(result, within=cell.within, target=cell.target)
     result = add_verdicts(cell, result, measurements)
     return _keep_selected_baselines(cell, result), pack_trace(events)
 

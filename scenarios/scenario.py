@@ -145,6 +145,9 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
                 (), key, f"There is no table [{key}].{toml.suggest_spelling(key, known)}"
             )
     head = toml.parse_table(("scenario",), document.get("scenario", {}), ScenarioHeader)
+    if head.target is not None and "within" in document["scenario"]:
+        message = "[scenario] within has no effect beside target, which names the score itself."
+        raise toml.SettingError(("scenario",), "within", message)
     tables = {
         table: document[table] for table in (*TABLES, "parameters", "graphs") if table in document
     }
@@ -198,6 +201,7 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
         baselines=head.baselines,
         metric=head.metric,
         within=head.within,
+        target=head.target,
     )
 
 
@@ -317,6 +321,7 @@ def _build_cell(scenario: ScenarioFile, chosen: Mapping[tuple[str, str], Any]) -
         release=scenario.release,
         metric=scenario.metric,
         within=scenario.within,
+        target=scenario.target,
     )
 
 

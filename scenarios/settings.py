@@ -41,6 +41,9 @@ PeerList = Annotated[tuple[int | str, ...], Meta(min_length=1)]
 LIST_SETTINGS: Final = (("attack", "peers"), ("data", "drop"))
 """The settings whose value is a list, and which therefore cannot be swept."""
 
+STRUCTURED_PARTITIONS: Final = ("sites", "vertical", "permuted", "shifted", "targets", "logs")
+"""The partitions that also determine the rows themselves, or each peer's test rows."""
+
 if TYPE_CHECKING:
     ModelName = str
 else:
@@ -124,6 +127,13 @@ class Data(Table, frozen=True):
     initial: Annotated[
         float, Meta(gt=0, lt=1, description="fraction of its rows with which a growing file starts")
     ] = 0.1
+
+    def omit_partition(self) -> Data:
+        """Return the table without the settings that only divide the same rows among the peers."""
+        partition = self.partition if self.partition in STRUCTURED_PARTITIONS else "iid"
+        names = ("alpha", "shards", "least", "grows_every_s", "initial")
+        defaults = {name: getattr(Data(), name) for name in names}
+        return msgspec.structs.replace(self, partition=partition, **defaults)
 
     @property
     def has_file_source(self) -> bool:
@@ -624,7 +634,7 @@ class Expectation(Table, frozen=True):
 
     def __post_init__(self) -> None:
         is_qualified = (self.minus, self.at_s, self.after_exchanges) != (None, None, None)
-        if self.measure.endswith("_to_target") and is_qualified:
+        if self.needs_target and is_qualified:
             raise ValueError(f"has {self.measure}, which takes no minus, at_s or after_exchanges")
         if self.among != "all" and not {self.measure, self.minus} & {"devices", "pooled"}:
             raise ValueError("has among, which applies only to devices and pooled")
@@ -632,10 +642,13 @@ class Expectation(Table, frozen=True):
             raise ValueError("needs at_least or at_most")
 
     @property
+    def needs_target(self) -> bool:
+        return self.measure.endswith("_to_target")
+
+    @property
     def baselines(self) -> list[str]:
-        """The baselines that the expectation needs."""
-        needs_pooled = self.measure == "agreeing" or self.measure.endswith("_to_target")
-        named = ("pooled" if needs_pooled else self.measure, self.minus)
+        """The baselines that the expectation needs, apart from one for the target."""
+        named = ("pooled" if self.measure == "agreeing" else self.measure, self.minus)
         return [name for name in ("pooled", "alone", "fedavg", "scaffold") if name in named]
 
     @property
@@ -714,3 +727,6 @@ class ScenarioHeader(Table, frozen=True):
     within: Annotated[
         float, Meta(ge=0, le=1, description="distance of the target from the pooled score")
     ] = DEFAULT_WITHIN
+    target: Annotated[
+        float | None, Meta(description="score to reach; derived from the pooled score if not set")
+    ] = None

@@ -8,6 +8,7 @@ happens. `ineffective_settings.py` warns of the other settings without effect, a
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -16,7 +17,7 @@ from peer.home.toml import SettingError
 from protocol.model_registry import KINDS
 
 from .cells import Cell, ScenarioError
-from .expectation_bounds import describe_vacuous_expectations
+from .expectation_bounds import describe_vacuous_expectations, find_score_range
 from .settings import SETTING_DEPENDENCIES, Data, Peers, Protocol, Upkeep
 
 MAX_APPENDS: Final = 1000
@@ -98,12 +99,17 @@ def reject_duplicate_values(
 
 
 def check_scoring(cell: Cell) -> None:
-    """Raise SettingError if a cell selects a metric, a variant or a later attack that its kind of
+    """Raise SettingError if a cell selects a target, a metric, a variant or a later attack that its kind of
     experiment cannot provide.
     """
     if cell.attack.at_s and cell.has_user_code:
         message = "[attack] at_s does not apply to your own model or algorithm."
         raise SettingError(("attack",), "at_s", message)
+    if cell.target is not None:
+        low, high, unit = find_score_range(cell)
+        if not (math.isfinite(cell.target) and low <= cell.target <= high):
+            message = f"[scenario] target must be a finite score from {low:g} to {high:g}. {unit}"
+            raise SettingError(("scenario",), "target", message)
     kind = KINDS[cell.protocol.model]
     has_other_scores = (
         cell.has_user_code
@@ -236,8 +242,9 @@ def _check_protocol_of_user_code(cell: Cell, given: Mapping[str, Any]) -> None:
 def _check_expected_baselines(cell: Cell) -> None:
     """Raise SettingError if an expectation needs a baseline that the scenario leaves out."""
     for finding in cell.findings:
-        for name in finding.baselines:
-            if not cell.wants_baseline(name):
+        derives_target = finding.needs_target and cell.target is None
+        for name in ["pooled"] if derives_target else finding.baselines:
+            if cell.baselines is not None and name not in cell.baselines:
                 message = f'[scenario] baselines lacks "{name}", which a [[finding]] needs.'
                 raise SettingError(("scenario",), "baselines", message)
 

@@ -15,7 +15,7 @@ from typing import Final
 from ..cells import ScenarioError
 from ..sim.event_queue import EventQueue
 from ..sim.inputs_and_results import NetworkConditions
-from ..sim.link_model import LinkModel
+from ..sim.link_model import LinkModel, TrafficMeter
 from ..sim.network import Barrier
 from .messages import HEADER_BYTES
 
@@ -49,17 +49,17 @@ class MessageLinks:
         self._channels: dict[tuple[int, int], _Channel] = defaultdict(_Channel)
         self._barriers: list[Barrier] = []
         self._n_pending = 0
-        self.bytes_sent = [0] * n_peers
+        self._meter = TrafficMeter(queue, n_peers)
+        self.bytes_sent = self._meter.bytes_sent
 
     def send(self, source: int, target: int, size_bytes: int, deliver: Delivery) -> None:
-        """Charge `source` for a message, and call `deliver` when it arrives at `target`."""
+        """Queue a message of `source`, and call `deliver` when it arrives at `target`."""
         self._n_pending += 1
         if self._n_pending > MAX_PENDING_MESSAGES:
             raise ScenarioError(
                 f"More than {MAX_PENDING_MESSAGES:,} messages are in transit.",
                 "send fewer messages, or choose a sparser graph",
             )
-        self.bytes_sent[source] += size_bytes
         self._transmit(source, target, size_bytes, deliver)
 
     def is_blocked(self, source: int, target: int) -> bool:
@@ -99,6 +99,7 @@ class MessageLinks:
             source, target, size_bytes, self._queue.now, channel.sent_until, is_queued=has_payload
         )
         channel.sent_until = departure
+        self._meter.count(source, size_bytes, departure)
         delay_s = self.model.draw_retransmission_delay(size_bytes)
         if delay_s is None:
             self._n_pending -= 1

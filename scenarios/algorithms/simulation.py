@@ -13,7 +13,7 @@ from protocol.cards.tasks import Task
 from ..cells import Cell
 from ..experiments.local_training import Array, LocalTraining, keep_finite
 from ..experiments.user_code import UserFunction, preserve_global_generators
-from ..reporting.results import HOLDS, NOT_OBSERVED
+from ..reporting.results import HOLDS
 from ..sim.byzantine import POISONING_ATTACKS
 from ..sim.event_queue import EventQueue
 from ..sim.inputs_and_results import Outcome, Sample, World
@@ -97,14 +97,10 @@ class AlgorithmSimulation:
                 "score": sample.score,
             }
             peers.append(summary)
-        verdicts = {"custom finite": self._check_divergence()}
-        if environment.settings.peer is None:
-            # Scripts that were written for earlier releases read these keys.
-            verdicts |= dict.fromkeys(("total", "bounded"), f"{NOT_OBSERVED}no core runs.")
         return Outcome(
             self._samples,
             environment.trace.events,
-            verdicts,
+            {"custom finite": self._check_divergence()},
             peers,
             self._spread,
             queue.now,

@@ -66,13 +66,15 @@ class Baselines:
 class BaselineSelection:
     """Computes the baselines that a cell selects, unless another cell has computed equal ones.
 
-    `parameters` are those that the functions of the user's model take.
+    `parameters` are those that the functions of the user's model take. Without
+    `is_partitioned`, a baseline does not depend on how the rows are divided among the peers.
     """
 
     cell: Cell
     seed: int
     cache: BaselineCache
     parameters: Mapping[str, Any] = field(default_factory=dict)
+    is_partitioned: bool = True
 
     def compute[T](
         self, name: BaselineName, kind: Any, function: Callable[[], T], *inputs: object
@@ -85,7 +87,10 @@ class BaselineSelection:
         if not cell.wants_baseline(name):
             return None
         protocol = cell.protocol
-        partition = (self.seed, cell.data, cell.peers.count, cell.peers.relays)
+        # The partition by files also orders the pooled rows.
+        partition: object = (self.seed, cell.identify_data(), cell.data.partition == "files")
+        if self.is_partitioned:
+            partition = (self.seed, cell.data, cell.peers.count, cell.peers.relays)
         settings = protocol.to_options().settings
         model = (protocol.model, protocol.alpha, settings, cell.model, cell.metric)
         return self.cache.compute(name, (partition, model, self.parameters, inputs), function, kind)

@@ -12,7 +12,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from statistics import fmean
-from typing import Final
+from typing import Final, Literal, get_args
+
+import numpy as np
 
 from peer.learning.encoded_dataset import Rows
 
@@ -21,16 +23,27 @@ from ..cells import ScenarioError
 from ..datasets import concatenate_rows
 from ..experiments.local_training import Array, LocalTraining, has_diverged, keep_finite
 from ..experiments.user_code import UserFunction
+from ..scenario import Split
 from ..sim.inputs_and_results import Outcome, World
 from ..sources.heterogeneous_data import count_groups
-from .built_in import Baselines, BaselineSelection, PeerScores
-from .server_baselines import LearningCurve, run_fedavg, schedule_cohorts, score_on_sites
+from .built_in import Baselines, BaselineSelection, PeerScores, score_constant_answer
+from .server_baselines import (
+    LearningCurve,
+    Tests,
+    run_fedavg,
+    schedule_cohorts,
+    score_on_tests,
+    select_tests,
+)
 
 RELATIVE_TOLERANCE: Final = 0.005
 """A model has converged if four times as many rounds improved its score by at most this share."""
 
-MAX_EXTRA_ROUNDS: Final = 4096
-"""The rounds beyond the peers' own after which the pooled model is given up as unconverged."""
+MIN_POOLED_ROUNDS: Final = 64
+MAX_POOLED_ROUNDS: Final = 4096
+"""The bounds on the pooled model's rounds. They do not depend on the peers' rounds, so that the
+cells of a sweep share one model. Over fewer rounds, noise can hide the progress of mini-batches.
+"""
 
 MAX_ALONE_FACTOR: Final = 8
 """The multiple of the peers' rounds for which each may train alone. The cost grows with the number
@@ -41,6 +54,16 @@ UNFAIR_FEDAVG_NOTE: Final = (
     "FedAvg is left out: it would call only train, but this algorithm may have its own optimizer."
 )
 
+UNMOVED_NOTE: Final = (
+    "The pooled baseline is left out: its score never moved from the initial model's or the "
+    "constant's."
+)
+
+FitState = Literal["converged", "improving", "unmoved", "diverged"]
+
+STATES: Final = get_args(FitState)
+"""The ways in which the training of a baseline can end, from the best to the worst."""
+
 
 @dataclass(frozen=True, slots=True)
 class Fit:
@@ -48,18 +71,19 @@ class Fit:
 
     score: float | None
     rounds: int
-    has_converged: bool
+    state: FitState
 
 
 def compute_experiment_baselines(
     selection: BaselineSelection,
     world: World,
-    shares: Sequence[Rows],
+    split: Split,
     outcome: Outcome,
     create_training: Callable[[], LocalTraining],
     functions: Mapping[str, UserFunction],
 ) -> Baselines:
     """Train the model on each peer's rows, on the pooled rows and with FedAvg."""
+    shares = [rows for rows in split.shares if rows is not None]
     updates = fmean(peer["exchanges"] for peer in outcome.peers)
     rounds = round(updates)
     is_averaging = _is_averaging(functions)
@@ -71,15 +95,15 @@ def compute_experiment_baselines(
     if each is not None:
         scores["alone"] = round(fmean(score or 0.0 for score in each), 9)
 
-    n_groups = count_groups(selection.cell.data.partition)
-    train_pooled = partial(_train_pooled, create_training, world, shares, rounds, n_groups)
-    pooled = selection.compute("pooled", Fit, train_pooled, rounds)
+    pooled = _compute_pooled(selection, world, split, create_training, functions)
     peers_score = fmean(peer["score"] or 0.0 for peer in outcome.peers)
     if pooled is None:
         pass
-    elif pooled.score is None:
+    elif pooled.score is None or (pooled.state == "diverged" and pooled.rounds <= rounds):
         notes.append("The pooled baseline is left out, because its training diverged.")
-    elif pooled.has_converged:
+    elif pooled.state == "unmoved":
+        notes.append(UNMOVED_NOTE)
+    elif pooled.state == "converged":
         scores["pooled"] = pooled.score
     elif pooled.score >= peers_score:
         scores["pooled"] = pooled.score
@@ -119,35 +143,55 @@ def _train_alone(
     training = create_training()
     each = []
     for peer, rows in enumerate(shares):
-        score = partial(training.score, rows=world.peers[peer].test or world.test)
+        tests = {peer: world.peers[peer].test or world.test}
         if is_averaging:
-            each.append(_train_for_rounds(training, peer, rows, rounds, score))
-        else:
-            limit = MAX_ALONE_FACTOR * rounds
-            each.append(_train_to_convergence(training, peer, rows, rounds, limit, score).score)
+            each.append(_train_for_rounds(training, peer, rows, rounds, tests))
+            continue
+        fit = _train_to_convergence(training, peer, rows, rounds, MAX_ALONE_FACTOR * rounds, tests)
+        each.append(None if fit.state == "diverged" and fit.rounds <= rounds else fit.score)
     return tuple(each)
 
 
-def _train_pooled(
-    create_training: Callable[[], LocalTraining],
+def _compute_pooled(
+    selection: BaselineSelection,
     world: World,
-    shares: Sequence[Rows],
-    rounds: int,
-    n_groups: int,
+    split: Split,
+    create_training: Callable[[], LocalTraining],
+    functions: Mapping[str, UserFunction],
+) -> Fit | None:
+    """Return the pooled baseline if it is selected. Cells that only divide the same rows
+    differently share it, unless the model's functions can tell the difference.
+    """
+    cell = selection.cell
+    shares = [rows for rows in split.shares if rows is not None]
+    n_groups = count_groups(cell.data.partition)
+    groups = [split.dataset.train]
+    if n_groups > 1:
+        groups = [concatenate_rows(shares[k::n_groups]) for k in range(min(n_groups, len(shares)))]
+    counts_peers = any("n_peers" in functions[role].names for role in functions.keys() & {"train"})
+    if n_groups == 1 and not counts_peers:
+        selection = replace(selection, is_partitioned=False)
+    return selection.compute("pooled", Fit, partial(_train_pooled, create_training, world, groups))
+
+
+def _train_pooled(
+    create_training: Callable[[], LocalTraining], world: World, groups: Sequence[Rows]
 ) -> Fit:
     """Train one model for each hidden group, and return the mean of the peers' scores."""
-    limit = rounds + MAX_EXTRA_ROUNDS
     fits = []
-    for group in range(min(n_groups, len(shares))):
+    for group, rows in enumerate(groups):
         training = create_training()
-        members = replace(world, peers=world.peers[group::n_groups])
-        score = partial(score_on_sites, training, world=members)
-        rows = concatenate_rows(shares[group::n_groups])
-        fits.append(_train_to_convergence(training, group, rows, rounds, limit, score))
-    scores = [fits[peer % n_groups].score for peer in range(len(shares))]
+        tests = select_tests(training, world, range(group, len(world.peers), len(groups)))
+        fits.append(
+            _train_to_convergence(
+                training, group, rows, MIN_POOLED_ROUNDS, MAX_POOLED_ROUNDS, tests
+            )
+        )
+    scores = [fits[peer % len(groups)].score for peer in range(len(world.peers))]
     finite = [score for score in scores if score is not None]
     mean = round(fmean(finite), 9) if finite == scores else None
-    return Fit(mean, max(fit.rounds for fit in fits), all(fit.has_converged for fit in fits))
+    worst = max(fits, key=lambda fit: STATES.index(fit.state))
+    return replace(worst, score=mean)
 
 
 def _is_averaging(functions: Mapping[str, UserFunction]) -> bool:
@@ -160,7 +204,7 @@ def _is_averaging(functions: Mapping[str, UserFunction]) -> bool:
 
 
 def _train_for_rounds(
-    training: LocalTraining, peer: int, rows: Rows, rounds: int, score: Callable[[Array], float]
+    training: LocalTraining, peer: int, rows: Rows, rounds: int, tests: Tests
 ) -> float | None:
     """Return the score after training on `rows` only, or None if training diverges."""
     weights = training.initial
@@ -168,45 +212,73 @@ def _train_for_rounds(
         [weights] = training.train(weights, {peer: rows}, number)
         if has_diverged(weights):
             return None
-    return keep_finite(score(weights))
+    return keep_finite(score_on_tests(training, weights, tests))
 
 
 def _train_to_convergence(
-    training: LocalTraining,
-    peer: int,
-    rows: Rows,
-    rounds: int,
-    limit: int,
-    score: Callable[[Array], float],
+    training: LocalTraining, peer: int, rows: Rows, min_rounds: int, max_rounds: int, tests: Tests
 ) -> Fit:
-    """Train for `rounds` to `limit` rounds, until the score stops improving.
+    """Train until the score has moved and then stopped improving.
 
     The model is scored at both bounds and after every power of two, and the best score counts.
     """
     weights = training.initial
     best = -math.inf
+    scores_by_power = [score_on_tests(training, weights, tests)]
     best_by_power: list[float] = []
-    for number in range(1, limit + 1):
+    state: FitState = "improving"
+    for number in range(1, max_rounds + 1):
         try:
             [weights] = training.train(weights, {peer: rows}, number)
         except ScenarioError:
             # A schedule of learning rates may end with the scenario's last round.
-            if number <= rounds:
+            if number == 1:
                 raise
-            return Fit(keep_finite(best), number - 1, has_converged=False)
+            best = max(best, score_on_tests(training, weights, tests))
+            return Fit(keep_finite(best), number - 1, state)
         if has_diverged(weights):
-            return Fit(keep_finite(best) if number > rounds else None, number, has_converged=False)
+            return Fit(keep_finite(best), number, "diverged")
         is_power_of_two = number.bit_count() == 1
-        if is_power_of_two or number in (rounds, limit):
-            best = max(best, score(weights))
+        if is_power_of_two or number in (min_rounds, max_rounds):
+            score = score_on_tests(training, weights, tests)
+            best = max(best, score)
         if is_power_of_two:
+            scores_by_power.append(score)
             best_by_power.append(best)
-            if number >= rounds and _has_converged(best_by_power):
-                return Fit(keep_finite(best), number, has_converged=True)
-    return Fit(keep_finite(best), limit, has_converged=False)
+            has_moved = _has_moved(training, weights, tests, scores_by_power)
+            state = "improving" if has_moved else "unmoved"
+            if has_moved and number >= min_rounds and _is_level(best_by_power):
+                return Fit(keep_finite(best), number, "converged")
+    return Fit(keep_finite(best), max_rounds, state)
 
 
-def _has_converged(best_by_power: Sequence[float]) -> bool:
+def _has_moved(
+    training: LocalTraining, weights: Array, tests: Tests, scores: Sequence[float]
+) -> bool:
+    """Return True if the last of `scores` is neither the initial model's, which is the first, nor
+    the constant's. Accuracy stays there for long if a class is rare.
+    """
+    score = scores[-1]
+    test_sets = list(tests.values())
+    is_numeric = test_sets[0].y.dtype.kind == "f"
+    constant = score_constant_answer("r2" if is_numeric else "accuracy", test_sets)
+    for trivial in (scores[0], constant):
+        if trivial is not None and math.isclose(score, trivial, rel_tol=RELATIVE_TOLERANCE):
+            return False
+    if score != scores[-2]:
+        return True
+    # The constant's value is unknown for the user's own metric. However, a model that gives one
+    # answer keeps its score when all rows get the same features.
+    blinded = {
+        peer: replace(rows, X=rows.X[np.zeros(len(rows), int)]) for peer, rows in tests.items()
+    }
+    try:
+        return score_on_tests(training, weights, blinded) != score
+    except ScenarioError:
+        return True  # The metric is not defined for one answer, so the model gives several.
+
+
+def _is_level(best_by_power: Sequence[float]) -> bool:
     if len(best_by_power) < 3:
         return False
     gain = best_by_power[-1] - best_by_power[-3]

@@ -40,6 +40,9 @@ LearningCurve = tuple[tuple[int, int, float], ...]
 Cohort = dict[int, Rows]
 """The clients of one round, as the rows of each peer."""
 
+Tests = dict[int, Rows]
+"""The test rows on which a baseline is scored, by peer."""
+
 
 def schedule_cohorts(world: World, updates: float, seconds: float) -> list[Cohort]:
     """Return the clients of each round, with enough rounds for the average peer to make `updates`
@@ -55,13 +58,14 @@ def schedule_cohorts(world: World, updates: float, seconds: float) -> list[Cohor
 def run_fedavg(training: LocalTraining, world: World, cohorts: Sequence[Cohort]) -> LearningCurve:
     """Run FedAvg and return its learning curve, which is empty if training diverges."""
     weights = training.initial
+    tests = select_tests(training, world, range(len(world.peers)))
     scores = []
     for number, cohort in enumerate(cohorts, 1):
         if cohort:
             weights = _average(training.train(weights, cohort, number), cohort)
         if has_diverged(weights):
             return ()
-        scores.append(score_on_sites(training, weights, world))
+        scores.append(score_on_tests(training, weights, tests))
     return _build_curve(world, cohorts, scores, 4 * weights.size)
 
 
@@ -74,6 +78,7 @@ def run_scaffold(
     weights = training.initial
     controls = np.zeros((len(world.peers), weights.size))
     known: Cohort = {}
+    tests = select_tests(training, world, range(len(world.peers)))
     scores = []
     for number, cohort in enumerate(cohorts, 1):
         if cohort:
@@ -86,17 +91,20 @@ def run_scaffold(
             weights = _average(trained, cohort)
         if has_diverged(weights):
             return ()
-        scores.append(score_on_sites(training, weights, world))
+        scores.append(score_on_tests(training, weights, tests))
     # A client also uploads its control variate, which is as large as the weights.
     return _build_curve(world, cohorts, scores, 8 * weights.size)
 
 
-def score_on_sites(training: LocalTraining, weights: Array, world: World) -> float:
-    """Return the score of one model on the common test rows, or its mean score if the peers have
-    their own.
-    """
-    tests = [plan.test for plan in world.peers if plan.test is not None] or [world.test]
-    return round(fmean(training.score(weights, test) for test in tests), 9)
+def select_tests(training: LocalTraining, world: World, peers: Sequence[int]) -> Tests:
+    """Return the test rows of `peers`, or only of the first if all would get the same score."""
+    tests = {peer: rows for peer in peers if (rows := world.peers[peer].test) is not None}
+    return tests or {peers[0]: world.test}
+
+
+def score_on_tests(training: LocalTraining, weights: Array, tests: Tests) -> float:
+    """Return the mean score of one model over some peers' test rows."""
+    return round(fmean(training.score(weights, rows) for rows in tests.values()), 9)
 
 
 def _average(vectors: Array, cohort: Cohort) -> Array:

@@ -59,10 +59,9 @@ def run_experiment(
             ).run()
         else:
             outcome = _create_experiment(cell, world, seed, training).run()
-        shares = [rows for rows in split.shares if rows is not None]
         selection = BaselineSelection(cell, seed, cache, _list_model_parameters(cell, functions))
         baselines = compute_experiment_baselines(
-            selection, world, shares, outcome, create_training, functions
+            selection, world, split, outcome, create_training, functions
         )
     peers = [
         summary | {"alone": alone}

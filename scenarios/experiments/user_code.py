@@ -195,6 +195,15 @@ def check_functions(cells: Sequence[Cell]) -> None:
             )
 
 
+def list_score_parameters(cells: Sequence[Cell]) -> list[str]:
+    """Return the arguments that the cells' `score` functions name. They change what it measures."""
+    names: set[str] = set()
+    for cell in {cell.model.score: cell for cell in cells if cell.model.score}.values():
+        with load_functions(cell, 0) as functions:
+            names.update(functions["score"].names)
+    return sorted(names)
+
+
 @contextmanager
 def load_functions(cell: Cell, seed: int) -> Iterator[dict[str, UserFunction]]:
     """Yield a cell's functions, keyed by setting. The import path and the global random generators

@@ -36,7 +36,7 @@ from .results import (
     Sample,
     is_online,
 )
-from .targets import NEVER, find_arrival, meets_target
+from .targets import NEVER, find_arrival, find_target, meets_target
 
 AGREEMENT_TOLERANCE: Final = 0.005
 """A peer counts as agreeing if its score is at most this far below the pooled baseline."""
@@ -44,6 +44,8 @@ AGREEMENT_TOLERANCE: Final = 0.005
 PEER_SCORES: Final = frozenset({"mean", "worst", "median"})
 
 DEFERRED: Final = f"{NOT_OBSERVED}it applies to the mean over all seeds."
+
+AWAITS_SWEEP: Final = f"{NOT_OBSERVED}its target depends on the other cells of the sweep."
 
 
 class NotMeasurable(Exception):
@@ -53,13 +55,28 @@ class NotMeasurable(Exception):
 def add_verdicts(
     cell: Cell, result: CellResult, measurements: PeerMeasurements | None
 ) -> CellResult:
-    """Return the result with the verdicts on the cell's expectations."""
+    """Return the result with the verdicts on the cell's expectations. In a sweep, those on a
+    derived target are left to `add_target_verdicts`.
+    """
     findings = check(cell, result, measurements)
+    if cell.axes and cell.target is None:
+        findings |= dict.fromkeys(_describe_target_expectations(cell), AWAITS_SWEEP)
     seed_values = {
         description: _measure(expectation, cell, result, measurements or PeerMeasurements())
         for description, expectation in _describe_expectations(cell).items()
         if findings[description] == DEFERRED
     }
+    return msgspec.structs.replace(result, findings=findings, seed_values=seed_values)
+
+
+def add_target_verdicts(cell: Cell, result: CellResult) -> CellResult:
+    """Return the result with the verdicts on the time and bytes to the sweep's target."""
+    findings = dict(result.findings)
+    seed_values = dict(result.seed_values)
+    for description, expectation in _describe_target_expectations(cell).items():
+        findings[description] = _check_expectation(expectation, cell, result, PeerMeasurements())
+        if findings[description] == DEFERRED:
+            seed_values[description] = _measure(expectation, cell, result, PeerMeasurements())
     return msgspec.structs.replace(result, findings=findings, seed_values=seed_values)
 
 
@@ -71,16 +88,20 @@ def check(
 
     Return a mapping from each applicable assertion's description to "holds" or a failure message.
     """
-    verdicts: dict[str, str] = {}
-    for description, expectation in _describe_expectations(cell).items():
-        try:
-            value = _measure(expectation, cell, result, measurements or PeerMeasurements())
-        except NotMeasurable as error:
-            verdicts[description] = str(error)
-        else:
-            is_deferred = expectation.over == "seeds"
-            verdicts[description] = DEFERRED if is_deferred else _judge(expectation, value)
-    return verdicts
+    return {
+        description: _check_expectation(each, cell, result, measurements or PeerMeasurements())
+        for description, each in _describe_expectations(cell).items()
+    }
+
+
+def _check_expectation(
+    expectation: Expectation, cell: Cell, result: CellResult, measurements: PeerMeasurements
+) -> str:
+    try:
+        value = _measure(expectation, cell, result, measurements)
+    except NotMeasurable as error:
+        return str(error)
+    return DEFERRED if expectation.over == "seeds" else _judge(expectation, value)
 
 
 def judge_over_seeds(cell: Cell, seed_results: Sequence[CellResult]) -> list[CellResult]:
@@ -113,6 +134,11 @@ def _describe_expectations(cell: Cell) -> dict[str, Expectation]:
     return described
 
 
+def _describe_target_expectations(cell: Cell) -> dict[str, Expectation]:
+    described = _describe_expectations(cell)
+    return {description: each for description, each in described.items() if each.needs_target}
+
+
 def _measure(
     expectation: Expectation, cell: Cell, result: CellResult, measurements: PeerMeasurements
 ) -> float:
@@ -123,6 +149,8 @@ def _measure(
         raise NotMeasurable(reason)
     if absent := [name for name in expectation.baselines if name not in result.baselines]:
         raise NotMeasurable(f"This cell has no {absent[0]} baseline.")
+    if expectation.needs_target and find_target(result) is None:
+        raise NotMeasurable("This cell has no target, because it has no pooled baseline.")
     if expectation.measure in ("devices", "rows") and not result.coverage:
         raise NotMeasurable(
             f"{NOT_OBSERVED}only the simulator measures the share of {expectation.measure} in the model."
@@ -320,8 +348,8 @@ def compute_measure(
         case "median":
             return median(scores)
         case "agreeing":
-            close = msgspec.structs.replace(result, within=AGREEMENT_TOLERANCE)
-            return fmean(meets_target(close, score) for score in scores)
+            close = result.relax_pooled(AGREEMENT_TOLERANCE)
+            return fmean(meets_target(result, score, close) for score in scores)
         case "seconds_to_target" | "kilobytes_to_target":
             arrival = find_arrival(result, [sample[1] for sample in samples]) or NEVER
             return arrival.seconds if measure == "seconds_to_target" else arrival.bytes_sent / 1000

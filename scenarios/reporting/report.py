@@ -260,9 +260,7 @@ def _render_comparison(results: Results) -> str:
     metric = results.cells[0].metric if results.cells else "r2"
     unit = SCORE_UNITS.get(metric, metric)
     note = f"Means over seeds ± 95 % confidence, in {unit}. “constant” is the score of always giving the same answer. “−” columns are paired differences; * marks intervals that exclude zero."
-    for result in results.cells[:1]:
-        distance = f"{100 * result.within:g} %" if result.is_error else f"{result.within:g}"
-        note += f" The target is a mean score that stays within {distance} of the pooled one; its columns are medians."
+    note += " The time and bytes to the target are medians, from which the mean score stays there."
     return html_layout.render_html_section("Means", f'{table}<p class="note">{note}</p>')
 
 

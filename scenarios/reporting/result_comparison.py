@@ -12,14 +12,14 @@ import csv
 import io
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import NormalDist, fmean, median, stdev
 from typing import Any, Final, NotRequired, TypedDict
 
 from peer.text.formatting import plural
 
 from .results import CellResult, Results
-from .targets import NEVER, Arrival, find_arrival, meets_target
+from .targets import NEVER, Arrival, find_arrival, find_target, meets_target
 
 CONFIDENCE: Final = 0.95
 
@@ -52,6 +52,11 @@ METRIC_LABELS: Final = {"accuracy": "accuracy %", "r2": "R²", "score": "your sc
 
 CONSTANT_NOTE: Final = (
     "Always giving the same answer meets the target too, so reaching it shows little."
+)
+
+OTHER_TARGET_NOTE: Final = (
+    "The reference has another target, so the times and bytes to it cannot be compared. "
+    "Name one with [scenario] target."
 )
 
 
@@ -106,7 +111,8 @@ class ComparedCell:
     constant: Estimate | None = None
     """The score of always giving the same answer."""
     arrivals: tuple[Arrival, ...] = ()
-    """Each seed's time and bytes to the target. There are none without a pooled baseline."""
+    """Each seed's time and bytes to the target. There are none without a target."""
+    target: Estimate | None = None
 
     @property
     def median_arrival(self) -> Arrival | None:
@@ -135,6 +141,7 @@ class ComparisonRecord(TypedDict):
     baselines: dict[str, EstimateRecord]
     differences: dict[str, EstimateRecord]
     seeds_with_faults: int
+    target: EstimateRecord | None
     seconds_to_target: float | None
     bytes_to_target: float | None
     seeds_never_at_target: int | None
@@ -195,8 +202,17 @@ def compare(
     for (run, cell), seed_results in grouped.items():
         reference = against or (first, cell)
         others = grouped.get(reference, ()) if reference != (run, cell) else ()
-        lines.append(_summarize_cell(run, cell, seed_results, others))
+        line = _summarize_cell(run, cell, seed_results, others)
+        if _have_different_targets(seed_results, others):
+            line = replace(line, notes=(*line.notes, OTHER_TARGET_NOTE))
+        lines.append(line)
     return lines
+
+
+def _have_different_targets(ours: Sequence[CellResult], theirs: Sequence[CellResult]) -> bool:
+    targets = {result.seed: find_target(result) for result in theirs}
+    pairs = [(find_target(result), targets.get(result.seed)) for result in ours]
+    return any(None not in pair and pair[0] != pair[1] for pair in pairs)
 
 
 def group_by_cell(results: Iterable[CellResult]) -> dict[str, list[CellResult]]:
@@ -254,13 +270,15 @@ def _summarize_cell(
         tuple(dict.fromkeys(notes)),
         estimate(r.constant_score for r in seed_results if r.constant_score is not None),
         tuple(filter(None, map(find_arrival, seed_results))),
+        estimate(target for target in map(find_target, seed_results) if target is not None),
     )
 
 
 def _is_target_trivial(result: CellResult) -> bool:
-    if result.constant_score is None or "pooled" not in result.baselines:
+    target = find_target(result)
+    if result.constant_score is None or target is None:
         return False
-    return meets_target(result, result.constant_score)
+    return meets_target(result, result.constant_score, target)
 
 
 def _index_scores_by_seed(seed_results: Iterable[CellResult]) -> dict[int, float]:
@@ -335,6 +353,7 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
         *(f"− {BASELINES[name]}" for name in names),
         "exchanges",
         "kB per peer",
+        "target",
         "s to target",
         "kB to target",
     ]
@@ -355,6 +374,7 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
         row += [value.text(scale, digits) if value else "–" for value in scores]
         row += [_format_difference(line.differences.get(name), scale, digits) for name in names]
         row += [f"{line.exchanges.mean:.0f}", f"{line.bytes_sent.mean / 1000:.0f}"]
+        row.append(f"{scale * line.target.mean:.{digits}f}" if line.target else "–")
         row += _format_arrival(line)
         if has_reference:
             row.append(_format_difference(line.differences.get("reference"), scale, digits))
@@ -413,6 +433,7 @@ def to_records(lines: Sequence[ComparedCell]) -> list[ComparisonRecord]:
             baselines={name: value.to_record() for name, value in line.baselines.items()},
             differences={name: value.to_record() for name, value in line.differences.items()},
             seeds_with_faults=line.faults,
+            target=line.target.to_record() if line.target else None,
             seconds_to_target=seconds,
             bytes_to_target=bytes_sent,
             seeds_never_at_target=n_never,

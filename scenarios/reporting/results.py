@@ -18,7 +18,7 @@ import hashlib
 import io
 import math
 import shlex
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypedDict
 
@@ -222,6 +222,10 @@ class CellResult(msgspec.Struct, frozen=True):
     """The distance of the target from the pooled score."""
     seed_values: dict[str, float] = {}
     """This seed's value of each expectation that bounds the mean over the seeds."""
+    target: float | None = None
+    """The score at which the peers have arrived. Unless the scenario names it, only the combined
+    results have one, because it depends on the other cells.
+    """
 
     @property
     def is_error(self) -> bool:
@@ -232,6 +236,13 @@ class CellResult(msgspec.Struct, frozen=True):
         if score is not None:
             return score
         return (self.constant_score or 0.0) if self.is_error else 0.0
+
+    def relax_pooled(self, distance: float) -> float:
+        """Return the score that is `distance` short of the pooled one. For errors, the distance is
+        relative.
+        """
+        pooled = self.baselines["pooled"]
+        return pooled * (1.0 + distance) if self.is_error else pooled - distance
 
     def find_worst(self, scores: Iterable[float]) -> float:
         return max(scores) if self.is_error else min(scores)
@@ -300,6 +311,26 @@ class Results(msgspec.Struct, frozen=True):
     about: str
     on: str
     cells: tuple[CellResult, ...]
+
+
+def share_targets(
+    cells: Sequence[CellResult], identify_data: Callable[[CellResult], object]
+) -> tuple[CellResult, ...]:
+    """Give each result without a target that of the best pooled score among the results with the
+    same data, seed and metric. Times to different targets could not be compared.
+    """
+    keys = [repr((identify_data(result), result.seed, result.metric)) for result in cells]
+    targets: dict[str, float] = {}
+    for key, result in zip(keys, cells, strict=True):
+        if "pooled" in result.baselines:
+            own = round(result.relax_pooled(result.within), 9)
+            choose_best = min if result.is_error else max
+            targets[key] = choose_best(own, targets.get(key, own))
+    shared = []
+    for key, result in zip(keys, cells, strict=True):
+        target = targets.get(key) if result.target is None else result.target
+        shared.append(msgspec.structs.replace(result, target=target))
+    return tuple(shared)
 
 
 def is_failure(verdict: str) -> bool:
@@ -397,7 +428,16 @@ def load(folder: Path) -> Results:
         ) from None
     except (OSError, msgspec.DecodeError, ValueError) as error:
         raise ResultsError(f"The results in {folder} cannot be read: {error}.") from None
+    # Up to release 0.16, a run stored no targets.
+    if all(result.target is None for result in cells):
+        cells = share_targets(cells, _list_data_axes)
     return msgspec.structs.replace(bare, cells=cells)
+
+
+def _list_data_axes(result: CellResult) -> list[Any]:
+    """Return the swept settings that may change the test rows or the meaning of the score."""
+    prefixes = ("data.", "model.score", "protocol.horizon")
+    return [value for name, value in result.axes.items() if name.startswith(prefixes)]
 
 
 def encode_metrics(results: Iterable[CellResult]) -> bytes:
@@ -465,6 +505,7 @@ def _prepare_for_json(result: CellResult) -> CellResult:
         sites=result.sites or msgspec.UNSET,
         within=msgspec.UNSET if result.within == DEFAULT_WITHIN else result.within,
         seed_values=result.seed_values or msgspec.UNSET,
+        target=msgspec.UNSET if result.target is None else result.target,
     )
 
 

@@ -1,4 +1,4 @@
-"""The time and the traffic with which the peers come close to the pooled score."""
+"""The time and the traffic with which the peers reach the target score."""
 
 from __future__ import annotations
 
@@ -24,21 +24,26 @@ class Arrival(NamedTuple):
 NEVER: Final = Arrival(math.inf, math.inf)
 
 
-def meets_target(result: CellResult, score: float) -> bool:
-    """Return True if a score is `within` the pooled one, or better. For errors, the distance is
-    relative.
-    """
-    pooled = result.baselines["pooled"]
+def find_target(result: CellResult) -> float | None:
+    """Return a result's target. Outside a sweep, it derives from the result's own pooled score."""
+    if result.target is None and "pooled" in result.baselines:
+        return result.relax_pooled(result.within)
+    return result.target
+
+
+def meets_target(result: CellResult, score: float, target: float) -> bool:
+    """Return True if a score in the result's metric is as good as `target`."""
     if result.is_error:
-        return score <= pooled * (1.0 + result.within) + ROUNDING
-    return score >= pooled - result.within - ROUNDING
+        return score <= target + ROUNDING
+    return score >= target - ROUNDING
 
 
 def find_arrival(result: CellResult, peers: Iterable[int] | None = None) -> Arrival | None:
     """Return the first sample from which the mean score of `peers` stays at the target, or None
-    without a pooled baseline. By default, the peers are the honest ones.
+    without a target. By default, the peers are the honest ones.
     """
-    if "pooled" not in result.baselines or not result.samples:
+    target = find_target(result)
+    if target is None or not result.samples:
         return None
     if peers is None:
         peers = [number for number, peer in enumerate(result.peers) if peer.liar is None]
@@ -48,7 +53,10 @@ def find_arrival(result: CellResult, peers: Iterable[int] | None = None) -> Arri
     arrival = NEVER
     for at, simultaneous in groupby(samples, _get_time):
         latest |= {sample[1]: sample for sample in simultaneous}
-        if not meets_target(result, fmean(result.fill(each[4]) for each in latest.values())):
+        score = fmean(result.fill(each[4]) for each in latest.values())
+        # The 0 of a peer without a model would meet a negative target.
+        lacks_models = all(each[4] is None for each in latest.values())
+        if lacks_models or not meets_target(result, score, target):
             arrival = NEVER
         elif arrival is NEVER:
             arrival = Arrival(at, fmean(each[3] for each in latest.values()))

@@ -39,7 +39,7 @@ def list_columns(results: Results) -> list[str]:
 
 def iterate_rows(results: Results) -> Iterator[tuple[Any, ...]]:
     """Yield the rows of the table. The score of a peer without a model is None, and so are the
-    last two columns without a pooled baseline. Those are infinite if the seed never arrived.
+    last two columns without a target. Those are infinite if the seed never arrived.
     """
     for result in results.cells:
         arrival = find_arrival(result) or (None, None)

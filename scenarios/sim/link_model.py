@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from random import Random
 from typing import Final
 
+from .event_queue import EventQueue
 from .inputs_and_results import NetworkConditions
 
 MIN_LATENCY_S: Final = 1e-5
@@ -20,6 +21,22 @@ RETRANSMIT_S: Final = 0.2
 
 MAX_RETRANSMITS: Final = 7
 """The number of consecutive losses (25 s of retransmissions) that breaks a connection."""
+
+
+class TrafficMeter:
+    """Counts a write in its host's `bytes_sent` when its last byte leaves. A queue in front of a
+    slow link is therefore no traffic.
+    """
+
+    def __init__(self, queue: EventQueue, n_hosts: int) -> None:
+        self._queue = queue
+        self.bytes_sent = [0] * n_hosts
+
+    def count(self, source: int, size_bytes: int, departure: float) -> None:
+        if departure > self._queue.now:
+            self._queue.at(departure, self.count, (source, size_bytes, departure))
+        else:
+            self.bytes_sent[source] += size_bytes
 
 
 class LinkModel:

@@ -21,7 +21,7 @@ from protocol.membership.identity import PeerId
 from .event_queue import EventQueue
 from .forwarded_links import ForwardedLinks
 from .inputs_and_results import NetworkConditions
-from .link_model import MIN_LATENCY_S, LinkModel
+from .link_model import MIN_LATENCY_S, LinkModel, TrafficMeter
 
 if TYPE_CHECKING:
     from .host import SimulatedHost
@@ -99,7 +99,8 @@ class SimulatedNetwork:
         self.links: dict[LinkId, SimulatedLink] = {}
         self._links_by_host: list[dict[LinkId, SimulatedLink]] = [{} for _ in hosts]
         self.barriers: list[Barrier] = []
-        self.bytes_sent = [0] * len(hosts)
+        self._meter = TrafficMeter(queue, len(hosts))
+        self.bytes_sent = self._meter.bytes_sent
         self.bytes_received = [0] * len(hosts)
         self._hosts_by_address: dict[Address, SimulatedHost] = {
             address: h for h in hosts for address in (h.address, make_relay_address(h))
@@ -204,7 +205,6 @@ class SimulatedNetwork:
         link = self.links.get(link_id)
         if link is None or not link.is_open[link.end(source)]:
             return
-        self.bytes_sent[source] += len(data)
         self._transmit(link, link.end(source), data)
 
     def close(self, link_id: LinkId, source: int) -> None:
@@ -362,6 +362,7 @@ class SimulatedNetwork:
                 source, target, len(data), self._queue.now, link.sent_until[direction]
             )
             link.sent_until[direction] = departure
+            self._meter.count(source, len(data), departure)
         wait = self.model.draw_retransmission_delay(len(data or b""))
         if wait is None:
             self._break(link)

@@ -103,6 +103,7 @@ class Simulation:
         self.task = build_task(world, founder)
         self.card = sign_card("task", self.task.encode(), founder.key)
         self.task_id = TaskId(card_id(self.card))
+        self._has_edits = any(fault.kind == "rows_change" for fault in world.faults)
         self.hosts = [self._create_host(k, plan) for k, plan in enumerate(world.peers)]
         self.network = SimulatedNetwork(
             world.weather, self.queue, Random(self._random.getrandbits(64)), self.hosts
@@ -207,6 +208,8 @@ class Simulation:
         )
         trainer.scorer = world.scorer
         trainer.variant = world.variant
+        # Otherwise each peer would hash and store the common test set, which grows with the network.
+        trainer.fingerprints_test_rows = plan.test is not None or self._has_edits
         host = SimulatedHost(number, make_member_identity(number), config, trainer, plan.cpu)
         if plan.liar is None:
             return host

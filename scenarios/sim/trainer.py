@@ -64,6 +64,8 @@ class SimulatedTrainer:
         """The metric and the variant of the samples. Neither changes what the core is told."""
         self.fingerprints_every_task = False
         """True if summed open tasks have row fingerprints too, which matters only for revisions."""
+        self.fingerprints_test_rows = True
+        """False if the test rows are left out of the fingerprints, which only detect edits."""
         self.snapshots = SnapshotStore()
         self.snapshots_every_task = False
         """True if tasks without an update policy take snapshots too, which matters only beside
@@ -248,7 +250,10 @@ class SimulatedTrainer:
     def _open(self, request: Train, rows: TaskDataset) -> Trained:
         alone = self.score_local_baseline() if self.reports_scores else None
         statistics = self.get_statistics(rows.task, rows.train)
-        arrays = rows.initial_arrays(statistics, with_fingerprints=self.fingerprints_every_task)
+        hashed = rows
+        if not self.fingerprints_test_rows:
+            hashed = TaskDataset(rows.task, rows.train, rows.train)
+        arrays = hashed.initial_arrays(statistics, with_fingerprints=self.fingerprints_every_task)
         shared = drop_row_fingerprints(arrays)
         own = self.distort(
             {name: array for name, array in shared.items() if not name.startswith("alone/")}, None
