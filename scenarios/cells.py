@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import numpy as np
 
@@ -34,6 +34,11 @@ Functions = Mapping[str, Callable[..., Any]]
 text. Arrays from Python are held as a function that returns them.
 """
 
+RunBackend = Literal["sim", "processes", "lan"]
+"""The backend of a run: the simulator, real daemons on loopback, or real daemons in separate
+network namespaces.
+"""
+
 RETRY_HINT: Final = "correct the file and rerun the command"
 
 
@@ -46,6 +51,19 @@ class ScenarioError(Exception):
         super().__init__(message)
         self.sentence = message
         self.next = next
+
+
+@dataclass(frozen=True, slots=True)
+class Variant:
+    """A `[[cell]]` entry, or the whole scenario if it lists none.
+
+    `tables` holds its raw tables and faults, including those that it inherits. `changed` lists the
+    entry's own settings as (table, key).
+    """
+
+    name: str
+    tables: Mapping[str, Mapping[str, Any]]
+    changed: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +89,12 @@ class ScenarioFile:
     metric: str | None = None
     within: float = DEFAULT_WITHIN
     target: float | None = None
+    keeps_weights: bool = False
+    listed_cells: tuple[Variant, ...] = ()
+
+    @property
+    def variants(self) -> tuple[Variant, ...]:
+        return self.listed_cells or (Variant("", {**self.tables, **self.faults}),)
 
     @property
     def headline(self) -> str:
@@ -113,6 +137,11 @@ class Cell:
     metric: str | None = None
     within: float = DEFAULT_WITHIN
     target: float | None = None
+    keeps_weights: bool = False
+    title: str = ""
+    """The label in tables and figures, if the cell's `[[cell]]` entry has a name."""
+    given: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """The raw tables from which the cell was built."""
 
     def wants_baseline(self, name: str) -> bool:
         """Return True unless the scenario leaves out the baseline. A named target replaces the
@@ -155,7 +184,7 @@ class Cell:
         """Return the value of a setting, given its dotted name."""
         table, _, key = name.partition(".")
         if table == "parameters":
-            return self.parameters[key]
+            return self.parameters.get(key)
         if table.startswith("fault"):
             number = int(table.removeprefix("fault"))
             return getattr(self.faults[number - 1], key)

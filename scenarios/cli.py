@@ -21,9 +21,8 @@ from peer.text.formatting import plural
 if TYPE_CHECKING:
     from peer.client.output_files import OutputWriter
 
-    from .cells import ScenarioFile
+    from .cells import RunBackend, ScenarioFile
     from .reporting.results import CellResult, Results
-    from .runner import RunBackend
 
 FOLDER = click.Path(file_okay=False, path_type=Path)
 
@@ -108,8 +107,8 @@ def run(
     """Run a built-in scenario or a scenario file.
 
     The results are written to result.json, metrics.csv, tidy.csv, trace.msgpack, report.html and
-    figures/*.svg. A scenario with [model] or [algorithm] executes the Python files that it names,
-    so read them first if they are not yours.
+    figures/*.svg. A scenario executes the Python files that it names, so read them first if they
+    are not yours.
     """
     _limit_blas_threads()
     from . import runner
@@ -185,7 +184,24 @@ def run(
     type=OUTPUT_FILE,
     help="Write the table as CSV too.",
 )
-def compare(folders: Sequence[Path], against: str | None, target: Path | None) -> None:
+@click.option(
+    "--plot",
+    type=OUTPUT_FILE,
+    help="Draw the mean scores of all cells and runs into this SVG file.",
+)
+@click.option(
+    "--over",
+    "axis",
+    type=click.Choice(["exchanges", "bytes", "time"]),
+    help="The horizontal axis of --plot (default: exchanges).",
+)
+def compare(
+    folders: Sequence[Path],
+    against: str | None,
+    target: Path | None,
+    plot: Path | None,
+    axis: str | None,
+) -> None:
     """Compare the results of one or more runs.
 
     The table shows means over seeds with 95 % confidence intervals, and differences paired by seed.
@@ -198,6 +214,10 @@ def compare(folders: Sequence[Path], against: str | None, target: Path | None) -
 
     from .reporting import results
 
+    if axis is not None and plot is None:
+        raise click.UsageError("--over needs --plot FILE.svg.")
+    if plot is not None and plot.suffix.lower() != ".svg":
+        raise click.UsageError("--plot draws SVG, so the file's name must end in .svg.")
     runs = {str(folder): results.load(folder) for folder in folders}
     cells = list(dict.fromkeys(result.cell for result in runs[str(folders[0])].cells))
     if against is not None and against not in cells:
@@ -206,7 +226,16 @@ def compare(folders: Sequence[Path], against: str | None, target: Path | None) -
             None,
             Exit.USAGE,
         )
-    _print_comparison(get_output(), runs, against, target)
+    out = get_output()
+    if plot is not None:
+        from .reporting.report import render_comparison_figure
+
+        _create_writer(*folders).write({plot: render_comparison_figure(runs, axis or "exchanges")})
+    _print_comparison(out, runs, against, target)
+    if plot is not None:
+        out.print_info(f"figure: {plot}")
+    elif len(runs) > 1:
+        out.next(out.settings.extend_command("--plot", "curves.svg"), "to draw them in one figure")
 
 
 @scenario.command(cls=Command)

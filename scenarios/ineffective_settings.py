@@ -19,7 +19,7 @@ from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.stored_statistics import MAX_CONTRIBUTORS, may_store_statistics
 
 from .algorithms.user_peer import Peer, get_peer_class
-from .baselines.experiment_baselines import UNMOVED_NOTE
+from .baselines.experiment_baselines import UNCHANGED_NOTE
 from .cells import Cell, ScenarioError, ScenarioFile
 from .datasets import SYNTHETIC_SOURCE
 from .expectation_bounds import describe_vacuous_expectations
@@ -83,7 +83,8 @@ def _ignores_alpha(cell: Cell) -> bool:
 
 def _is_undisturbed(cell: Cell) -> bool:
     has_absences = cell.faults or cell.churn.kind != "none" or cell.upkeep.days is not None
-    is_limited = cell.network.bytes_per_s or cell.network.uplink_bytes_per_s
+    network = cell.network
+    is_limited = network.bytes_per_s or network.uplink_bytes_per_s or network.uplinks_bytes_per_s
     return not (has_absences or is_limited or cell.network.loss or cell.attack.kind != "none")
 
 
@@ -100,7 +101,7 @@ def _has_no_stragglers(cell: Cell) -> bool:
     setup_s = 10 * cell.network.latency_ms / 1000
     return (
         _is_undisturbed(cell)
-        and not (cell.peers.slow or cell.peers.late)
+        and not (cell.peers.slow or cell.peers.speeds or cell.peers.late)
         and cell.algorithm.deadline_s > setup_s
     )
 
@@ -262,7 +263,14 @@ def _has_deadline(cell: Cell) -> bool:
 
 
 def _list_given(scenario: ScenarioFile) -> list[str]:
-    return [f"{table}.{key}" for table, settings in scenario.tables.items() for key in settings]
+    given = [
+        f"{table}.{key}"
+        for variant in scenario.variants
+        for table, settings in variant.tables.items()
+        for key in settings
+        if table not in scenario.faults
+    ]
+    return list(dict.fromkeys(given))
 
 
 def _format_setting(setting: str) -> str:
@@ -355,13 +363,5 @@ def _warn_of_run(cell: Cell, result: CellResult) -> Iterator[str]:
         and all(peer.exchanges < rounds for peer in result.peers)
     ):
         yield f"[algorithm] rounds: no peer completed {rounds} rounds in {end:g} s. Raise [stop] seconds."
-    has_constant_scores = len({(peer, score) for _, peer, _, _, score in result.samples}) == len(
-        result.peers
-    )
-    has_constant_weights = len(result.spread) > 2 and all(
-        spread < 1e-6 for _, spread in result.spread
-    )
-    has_equal_baselines = result.baselines.get("alone") == result.baselines.get("pooled")
-    is_unmoved = has_equal_baselines or UNMOVED_NOTE in result.notes
-    if has_constant_scores and has_constant_weights and is_unmoved:
+    if UNCHANGED_NOTE in result.notes:
         yield f"[model] train had no effect in the cell {cell.name}. It must change the model in place, or return the new model."

@@ -35,15 +35,17 @@ from peer.text.install_advice import format_install_command
 from protocol.versions import parse_version
 
 from . import runner, scenario
-from .cells import ScenarioError
+from .baselines.baseline_cache import open_cache
+from .cells import RunBackend, ScenarioError
 from .edge_lists import is_directed_graph, is_edge_list, list_networkx_edges
 from .experiments.user_code import IN_MEMORY, SIGNATURES
 from .ineffective_settings import list_run_warnings, list_warnings
 from .release_defaults import Release
 from .reporting import result_comparison, results, tidy_results
+from .reporting.final_weights import FinalWeights, read_weights
 from .reporting.progress import Progress
 from .reporting.results import HOLDS, CellResult, Results, is_failure
-from .runner import ExecutorOptions, RunBackend
+from .runner import ExecutorOptions
 from .settings_validation import reject_deep_nesting
 from .sources.array_sources import SITE_KEY, convert_source, holds_examples, name_arrays
 from .topology import NoSuchGraph
@@ -53,12 +55,15 @@ class Scenario:
     """A multi-peer experiment, defined by keyword arguments that mirror the tables of a scenario
     file.
 
-    `fault` and `finding` take lists of dictionaries, and the other tables take dictionaries. A
-    setting given as a list becomes an axis of the parameter sweep. `model` and `algorithm` accept
-    functions, and a topology may be a NetworkX graph or a list of edges. The `source` and the
-    `test` set of `data` may each be a pair of arrays or a PyTorch dataset, and its `site` an array.
-    Both may also be pandas or polars frames, which a run saves in its folder. `metric` selects the
-    score. `target` names the score to reach, or `within` its distance from the best pooled one.
+    `cell`, `fault` and `finding` take lists of dictionaries, and the other tables take
+    dictionaries. A setting given as a list becomes an axis of the parameter sweep. `model`,
+    `algorithm` and the `partition` of `data` accept functions, and a topology may be a NetworkX
+    graph or a list of edges. The `source` and the `test` set of `data` may each be a pair of arrays
+    or a PyTorch dataset, and its `site` an array. Both may also be pandas or polars frames, which a
+    run saves in its folder.
+
+    `metric` selects the score. `target` names the score to reach, or `within` its distance from the
+    best pooled one. `keep_weights` stores the peers' final weights for `Run.load_weights`.
     `baselines` selects the baselines, and may be empty. `release` names the version of Chinwag
     whose defaults apply, by default this one. To read a scenario file, use `Scenario.load`.
 
@@ -77,6 +82,7 @@ class Scenario:
         metric: str | None = None,
         within: float | None = None,
         target: float | None = None,
+        keep_weights: bool = False,
         **tables: Any,
     ):
         advice = f"Scenario() defines a new scenario. Use Scenario.load({str(name)!r}) to read one."
@@ -95,6 +101,7 @@ class Scenario:
             "metric": metric,
             "within": within,
             "target": target,
+            "keep_weights": keep_weights or None,
         }
         base = Path(folder).absolute()
         converter = _TableConverter(base, parse_version(release))
@@ -140,7 +147,10 @@ class Scenario:
         output = CommandOutput(GlobalOptions())
         chosen = self._save_frames(Path(out), output)
         cost = runner.estimate_total_cost(chosen, chosen.seeds if seeds is None else seeds)
-        with Progress(output, cost, reports_end=False) as progress:
+        with (
+            open_cache() as cache,
+            Progress(output, cost, cache=cache, reports_end=False) as progress,
+        ):
             run_results = runner.run(
                 chosen,
                 Path(out),
@@ -149,6 +159,7 @@ class Scenario:
                 places=ExecutorOptions(jobs, cluster),
                 is_resumed=resume,
                 watcher=progress,
+                cache=cache,
             )
         report.write(run_results, Path(out) / "report.html")
         _warn(list_run_warnings(chosen, run_results))
@@ -214,7 +225,7 @@ class Run:
 
     def to_frame(self) -> Any:
         """Return a pandas DataFrame with one row per cell, seed, time and peer, and a column for
-        each swept setting.
+        each swept setting and each key that `score` returns.
 
         The score of a peer without a model is NaN. `seconds_to_target` and `bytes_to_target`
         describe the whole seed. They are infinite if it never arrived, and NaN without a target.
@@ -228,7 +239,28 @@ class Run:
         frame = pandas.DataFrame(
             tidy_results.iterate_rows(self.results), columns=tidy_results.list_columns(self.results)
         )
-        return frame.astype(dict.fromkeys(("score", "seconds_to_target", "bytes_to_target"), float))
+        numeric = ["score", "seconds_to_target", "bytes_to_target"]
+        numeric += results.list_score_columns(self.results.cells)
+        return frame.astype(dict.fromkeys(numeric, float))
+
+    def load_weights(self, cell: str | None = None, seed: int | None = None) -> FinalWeights:
+        """Return the peers' final weights, which a scenario with `keep_weights` stores.
+
+        `cell` is a name as in `to_frame`. It and `seed` may be omitted if the run has only one.
+
+        Raises
+        ------
+        ValueError
+            If the arguments do not select exactly one result, or its weights were not kept.
+        """
+        keys = [result.key for result in self.results.cells]
+        chosen = [key for key in keys if cell in (None, key[0]) and seed in (None, key[1])]
+        if len(chosen) != 1:
+            raise ValueError(f"Choose one of these pairs of a cell and a seed: {keys}.")
+        try:
+            return read_weights(results.locate_weights(self.folder, chosen[0]))
+        except FileNotFoundError:
+            raise ValueError("The run kept no weights. Repeat it with keep_weights set.") from None
 
     def __repr__(self) -> str:
         rows = result_comparison.format_comparison(self._compare_cells())
@@ -288,12 +320,22 @@ class _TableConverter:
 
     def convert(self, tables: Mapping[str, Any]) -> dict[str, Any]:
         if isinstance(tables.get("data"), Mapping):
-            tables = {**tables, "data": self._name_arrays(self._name_frames(tables["data"]))}
+            tables = {**tables, "data": self._name_frames(tables["data"])}
+        tables = self._name_sources(tables)
+        if isinstance(tables.get("cell"), list | tuple):
+            tables = {**tables, "cell": [self._name_sources(each) for each in tables["cell"]]}
         document: dict[str, Any] = self._convert_value(tables, ())
-        peers = document.get("peers")
-        if isinstance(peers, dict) and "topology" in peers:
-            peers["topology"] = self._name_graphs(peers["topology"], document)
+        entries = document.get("cell")
+        for each in [document, *entries] if isinstance(entries, list) else [document]:
+            peers = each.get("peers") if isinstance(each, dict) else None
+            if isinstance(peers, dict) and "topology" in peers:
+                peers["topology"] = self._name_graphs(peers["topology"], document)
         return document
+
+    def _name_sources(self, tables: Any) -> Any:
+        if not isinstance(tables, Mapping) or not isinstance(tables.get("data"), Mapping):
+            return tables
+        return {**tables, "data": self._name_arrays(tables["data"])}
 
     def _name_frames(self, table: Mapping[str, Any]) -> dict[str, Any]:
         """Return `[data]` with a file name in place of each data frame. The name depends on the
@@ -341,7 +383,7 @@ class _TableConverter:
         return topology
 
     def _convert_value(self, value: Any, path: tuple[str, ...]) -> Any:
-        if path[:1] == ("data",) and path[1:] and holds_examples(value):
+        if "data" in path[:-1] and holds_examples(value):
             message = f"{'.'.join(path)} can hold arrays only if every source is passed as arrays."
             raise ScenarioError(message, None)
         if hasattr(value, "is_directed"):

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import tomllib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import fmean
-from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
 
@@ -29,7 +29,7 @@ from protocol.cards.forecasts import FORECAST_MODEL
 
 from . import sweep_executors
 from .baselines.baseline_cache import WHOLE_RUN, BaselineCache, open_cache
-from .cells import Functions
+from .cells import Functions, RunBackend
 from .experiments import user_code
 from .reporting import results, tidy_results
 from .reporting.expectations import add_target_verdicts, add_verdicts, judge_over_seeds
@@ -41,11 +41,6 @@ from .sim.trace import TraceEvent
 if TYPE_CHECKING:
     from .sim.inputs_and_results import Outcome, Violation, World
     from .sim.peer_measurements import PeerMeasurements
-
-RunBackend = Literal["sim", "processes", "lan"]
-"""The backend of a run: the simulator, real daemons on loopback, or real daemons in separate
-network namespaces.
-"""
 
 ORIGIN: Final = "origin.txt"
 """The file that records the base directory for the scenario's relative paths. It is not part of the
@@ -127,7 +122,7 @@ def run(
         for job, finished in _execute_jobs(jobs, on, places or ExecutorOptions()):
             result, trace = msgspec.msgpack.decode(finished, type=tuple[CellResult, bytes])
             results.store_cell(folder, result, trace)
-            completed[result.key] = result
+            completed[result.key] = msgspec.structs.replace(result, weights_file=b"")
             if watcher is not None:
                 label = f"{result.cell}, seed {result.seed}"
                 watcher.on_cell_finished(estimate_cost(planned[job[4]]), label)
@@ -168,7 +163,7 @@ def _check_cells(cells: Sequence[Cell], seed: int, on: RunBackend) -> None:
         for cell in cells:
             if cell.upkeep.days is None:
                 _build_checked_world(cell, seed, on)
-    if cells[0].has_user_code:
+    if any(map(user_code.list_references, cells)):
         user_code.check_functions(cells)
 
 
@@ -176,13 +171,9 @@ def _build_checked_world(cell: Cell, seed: int, on: RunBackend) -> World:
     """Build a cell's world. Raise `ScenarioError` if the backend cannot run its task."""
     if on != "sim" and cell.algorithm.has_rule:
         raise ScenarioError(
-            "Real daemons cannot run your own algorithm, because they load no code.",
-            "omit --on",
-        )
-    if on != "sim" and cell.has_user_code:
-        raise ScenarioError(
-            "A scenario with [model] or [algorithm] runs only in the simulator.",
-            "omit --on, or use chinwag rehearse for real daemons",
+            "Real daemons cannot run your own algorithm, because they load no code. It runs only "
+            "in the simulator, whereas your [model] runs on daemons under Chinwag's protocols.",
+            "omit --on, or remove peer, partners and merge from [algorithm]",
         )
     if on != "sim" and cell.peers.view is not None:
         raise ScenarioError("[peers] view applies only to the simulator.", "omit --on")
@@ -197,6 +188,10 @@ def _build_checked_world(cell: Cell, seed: int, on: RunBackend) -> World:
         from .experiments.custom_experiments import check_graph
 
         check_graph(cell, world)
+    if on != "sim":
+        from .testbed.runner import check_support
+
+        check_support(world, on)
     return world
 
 
@@ -256,8 +251,12 @@ def run_cell(
     """
     from .sim.trace import pack_trace
 
-    result, events, measurements = _run_any_kind(cell, seed, on, cache or BaselineCache())
-    result = msgspec.structs.replace(result, within=cell.within, target=cell.target)
+    cache = cache or BaselineCache()
+    with cache.track(estimate_cost(cell)) as on_progress:
+        result, events, measurements = _run_any_kind(cell, seed, on, cache, on_progress)
+    result = msgspec.structs.replace(
+        result, within=cell.within, target=cell.target, title=cell.title
+    )
     result = add_verdicts(cell, result, measurements)
     return _keep_selected_baselines(cell, result), pack_trace(events)
 
@@ -277,7 +276,11 @@ def _keep_selected_baselines(cell: Cell, result: CellResult) -> CellResult:
 
 
 def _run_any_kind(
-    cell: Cell, seed: int, on: RunBackend, cache: BaselineCache
+    cell: Cell,
+    seed: int,
+    on: RunBackend,
+    cache: BaselineCache,
+    on_progress: Callable[[float], None],
 ) -> tuple[CellResult, list[TraceEvent], PeerMeasurements | None]:
     from .baselines.built_in import compute_baselines, score_constant_answer
     from .reporting.missed_events import add_missed_events
@@ -295,11 +298,15 @@ def _run_any_kind(
     if cell.has_user_code:
         from .experiments.custom_experiments import run_experiment
 
-        outcome, baseline_results = run_experiment(cell, world, seed, cache)
+        outcome, baseline_results, weights_file = run_experiment(
+            cell, world, seed, on, cache, on_progress
+        )
     else:
-        outcome = _run_world(world, seed, on)
+        outcome = _run_world(world, seed, on, on_progress)
+        weights_file = b""
         exchanges = fmean(peer["exchanges"] for peer in outcome.peers)
         baseline_results = compute_baselines(cell, seed, exchanges, outcome.seconds, cache)
+    score_names = tuple(dict.fromkeys(name for s in outcome.samples for name in s.named_scores))
     result = CellResult(
         cell=cell.name,
         axes=dict(cell.axes),
@@ -329,6 +336,13 @@ def _run_any_kind(
         ),
         missed_deadlines=outcome.missed_deadlines,
         sites=world.sites,
+        score_names=score_names,
+        named_scores={
+            name: tuple(sample.named_scores.get(name) for sample in outcome.samples)
+            for name in score_names
+            if name != "score"
+        },
+        weights_file=weights_file,
     )
     result = add_missed_events(cell, world, outcome, result)
     tests = [plan.test for plan in world.peers if plan.test] or [world.test]
@@ -426,14 +440,18 @@ def _name_metric(cell: Cell, world: World) -> str:
     return "accuracy" if world.classes else "r2"
 
 
-def _run_world(world: World, seed: int, on: RunBackend) -> Outcome:
+def _run_world(
+    world: World, seed: int, on: RunBackend, on_progress: Callable[[float], None]
+) -> Outcome:
     if on == "sim":
         from .sim.simulator import Simulation
 
-        return Simulation(world, seed).run()
+        simulation = Simulation(world, seed)
+        simulation.queue.watch(world.seconds, on_progress)
+        return simulation.run()
     from .testbed.runner import run_live
 
-    return run_live(world, seed, on)
+    return run_live(world, seed, on, on_progress)
 
 
 def _build_peer_score(world: World, number: int, summary: dict[str, Any]) -> PeerScore:

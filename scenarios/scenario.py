@@ -14,6 +14,7 @@ from __future__ import annotations
 import itertools
 import math
 import tomllib
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -32,12 +33,14 @@ from protocol.cards.tasks import Settings
 from protocol.wire import WireError
 
 from . import churn, topology
-from .cells import RETRY_HINT, Cell, Functions, ScenarioError, ScenarioFile, derive_rng
+from .cells import RETRY_HINT, Cell, Functions, ScenarioError, ScenarioFile, Variant, derive_rng
 from .datasets import Dataset, concatenate_rows, load_dataset
 from .edge_lists import Graph, is_edge_list, load_graph
 from .experiments.forecasts import load_logs
+from .listed_cells import parse_listed_cells
 from .peer_names import find_peers, index_names, name_peers, place_edges
 from .release_defaults import UNSTATED_RELEASE, Release, parse_release, restore_defaults
+from .reporting.results import format_axes
 from .settings import LIST_SETTINGS, TABLES, Data, Expectation, ScenarioHeader, ScheduledFault
 from .settings_validation import (
     check_scoring,
@@ -56,6 +59,7 @@ from .sources.array_datasets import load_array_dataset
 from .sources.array_sources import is_array_source
 from .sources.dataset_edits import append_bad_rows, apply_script, schedule_growth
 from .sources.media_sources import find_media
+from .sources.partition_function import call_partition_function
 from .sources.site_order import order_names
 
 BUILTIN_DIRECTORY: Final = Path(__file__).parent / "bundled"
@@ -128,7 +132,7 @@ def parse(
         scenario = replace(scenario, functions=functions or {})
         cells = expand_cells(scenario)
         for cell in cells:
-            check_user_code(cell, scenario.tables)
+            check_user_code(cell)
             check_scoring(cell)
         reject_ineffective_settings(cells)
     except toml.SettingError as mistake:
@@ -138,7 +142,7 @@ def parse(
 
 
 def _parse_document(document: dict[str, Any], name: str, folder: str, text: str) -> ScenarioFile:
-    known = ("scenario", *TABLES, "parameters", "graphs", "fault", "finding")
+    known = ("scenario", *TABLES, "parameters", "graphs", "cell", "fault", "finding")
     for key in document:
         if key not in known:
             raise toml.SettingError(
@@ -162,25 +166,17 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
     release = None if head.release is None else parse_release(head.release)
     if release is None and Path(folder) == BUILTIN_DIRECTORY.absolute():
         release = parse_release(__version__)
-    graphs = _load_graphs(tables.pop("graphs", {}), tables.get("peers", {}), folder, release)
+    named_graphs = tables.pop("graphs", {})
     faults = _name_faults(document.get("fault", []))
+    listed_cells = parse_listed_cells(document.get("cell", []), tables | faults)
+    variants = [each.tables for each in listed_cells] or [tables | faults]
+    graphs = {}
+    for variant in variants:
+        graphs |= _load_graphs(named_graphs, variant.get("peers", {}), folder, release)
     findings = tuple(
         toml.parse_table(("[finding]",), each, Expectation) for each in document.get("finding", [])
     )
-    axes = {
-        f"{table}.{key}": value
-        for table, settings in (tables | faults).items()
-        for key, value in settings.items()
-        if (table in tables or key != "peers")
-    }
-    for finding in findings:
-        for key, value in finding.when.items():
-            values = axes.get(key, [])
-            if value not in (values if isinstance(values, list) else [values]):
-                hint = "" if key in axes else toml.suggest_spelling(key, list(axes))
-                raise toml.SettingError(
-                    ("[finding]",), None, f"[[finding]] when: no cell has {key} = {value!r}.{hint}"
-                )
+    _check_conditions(findings, variants)
     if len(set(head.seeds)) < len(head.seeds):
         raise toml.SettingError(
             ("scenario",),
@@ -202,7 +198,33 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
         metric=head.metric,
         within=head.within,
         target=head.target,
+        keeps_weights=head.keep_weights,
+        listed_cells=listed_cells,
     )
+
+
+def _check_conditions(
+    findings: Sequence[Expectation], variants: Sequence[Mapping[str, Mapping[str, Any]]]
+) -> None:
+    """Raise `SettingError` if `when` names a value that no cell has."""
+    values: dict[str, list[Any]] = {}
+    for tables in variants:
+        for table, settings in tables.items():
+            for key, value in settings.items():
+                if not _is_list_setting(table, key):
+                    known = values.setdefault(f"{table}.{key}", [])
+                    known += value if isinstance(value, list) else [value]
+    for finding in findings:
+        for key, value in finding.when.items():
+            if value not in values.get(key, []):
+                hint = "" if key in values else toml.suggest_spelling(key, list(values))
+                raise toml.SettingError(
+                    ("[finding]",), None, f"[[finding]] when: no cell has {key} = {value!r}.{hint}"
+                )
+
+
+def _is_list_setting(table: str, key: str) -> bool:
+    return (table, key) in LIST_SETTINGS or (table.startswith("fault") and key == "peers")
 
 
 def _name_faults(entries: object) -> dict[str, dict[str, Any]]:
@@ -250,37 +272,53 @@ def _load_graph(table: str, key: str, source: Any, folder: str, release: Release
 
 def expand_cells(scenario: ScenarioFile) -> list[Cell]:
     """Expand a scenario's parameter sweep into one experiment configuration per combination of
-    values. The last setting varies fastest.
+    values, for each `[[cell]]` in turn. The last setting varies fastest.
     """
-    axes = {
-        (table, key): value
-        for table, found in scenario.tables.items()
-        for key, value in found.items()
-        if isinstance(value, list) and (table, key) not in LIST_SETTINGS
-    }
-    for name, fault in scenario.faults.items():
-        for key, value in fault.items():
-            if isinstance(value, list) and value and key != "peers":
-                axes[name, key] = value
-    reject_large_sweep(axes)
-    for (table, key), each in axes.items():
-        reject_duplicate_values(table, key, each, [_slugify(value) for value in each])
-    return [
-        _build_cell(scenario, dict(zip(axes, values, strict=True)))
+    sweeps = [(variant, _find_axes(variant)) for variant in scenario.variants]
+    reject_large_sweep([axes for _, axes in sweeps])
+    cells = [
+        _build_cell(scenario, variant, dict(zip(axes, values, strict=True)))
+        for variant, axes in sweeps
         for values in itertools.product(*axes.values())
     ]
+    if not scenario.listed_cells:
+        return cells
+    # Some file systems ignore the case of a folder's name.
+    [(name, count)] = Counter(cell.name.casefold() for cell in cells).most_common(1)
+    if count > 1:
+        message = f"[[cell]]: {count} cells would be called {name}. Give each its own name."
+        raise toml.SettingError(("[cell]",), None, message)
+    # All cells get the same axes, which are the columns of their results.
+    varied = [
+        f"{table}.{key}" for variant, axes in sweeps for table, key in (*variant.changed, *axes)
+    ]
+    return [replace(cell, axes={key: cell.get_setting(key) for key in varied}) for cell in cells]
 
 
-def _build_cell(scenario: ScenarioFile, chosen: Mapping[tuple[str, str], Any]) -> Cell:
+def _find_axes(variant: Variant) -> dict[tuple[str, str], list[Any]]:
+    """Return the values of each swept setting, by its table and name."""
+    axes = {
+        (table, key): value
+        for table, settings in variant.tables.items()
+        for key, value in settings.items()
+        if isinstance(value, list) and value and not _is_list_setting(table, key)
+    }
+    for (table, key), each in axes.items():
+        reject_duplicate_values(table, key, each, [_slugify(value) for value in each])
+    return axes
+
+
+def _build_cell(
+    scenario: ScenarioFile, variant: Variant, chosen: Mapping[tuple[str, str], Any]
+) -> Cell:
     """Build the cell in which the swept settings, keyed by table and name, have the `chosen`
     values.
     """
 
-    raw_tables = {**scenario.tables, **scenario.faults}
-
     def select(table: str) -> dict[str, Any]:
         return {
-            key: chosen.get((table, key), value) for key, value in raw_tables.get(table, {}).items()
+            key: chosen.get((table, key), value)
+            for key, value in variant.tables.get(table, {}).items()
         }
 
     given = {name: select(name) for name in TABLES}
@@ -303,10 +341,17 @@ def _build_cell(scenario: ScenarioFile, chosen: Mapping[tuple[str, str], Any]) -
             raise toml.SettingError(("peers",), "count", message)
         tables["peers"] = msgspec.structs.replace(peers, count=graph.n_peers)
     axes = {f"{table}.{key}": value for (table, key), value in chosen.items()}
-    label = ",".join(f"{key}={_slugify(value)}" for key, value in axes.items()) or DEFAULT_CELL_NAME
+    parts = [f"{key}={_slugify(value)}" for key, value in axes.items()]
+    title = ""
+    if variant.name:
+        parts.insert(0, _slugify(variant.name).replace(".", "-"))
+        title = f"{variant.name} {format_axes(axes)}" if axes else variant.name
+    else:
+        fixed = [(table, key) for table, key in variant.changed if (table, key) not in chosen]
+        parts += [f"{table}.{key}={_slugify(variant.tables[table][key])}" for table, key in fixed]
     return Cell(
         scenario.name,
-        label,
+        ",".join(parts) or DEFAULT_CELL_NAME,
         axes,
         **tables,
         faults=tuple(
@@ -322,6 +367,9 @@ def _build_cell(scenario: ScenarioFile, chosen: Mapping[tuple[str, str], Any]) -
         metric=scenario.metric,
         within=scenario.within,
         target=scenario.target,
+        keeps_weights=scenario.keeps_weights,
+        title=title,
+        given=variant.tables,
     )
 
 
@@ -404,6 +452,9 @@ def _partition_rows(cell: Cell, seed: int) -> Split:
         rows = concatenate_rows(dataset.batches)
         if data.partition == "vertical":
             return Split(dataset, (rows,) * count)  # vertical.py partitions the columns.
+        if data.has_partition_function:
+            chosen = call_partition_function(cell, seed, dataset, count - relays)
+            return Split(dataset, (*map(rows.take, chosen), *[None] * relays))
         compared = rows
         if dataset.examples is not None and data.partition == "features":
             compared = dataset.examples.project(rows)
@@ -536,13 +587,19 @@ def build_world(cell: Cell, seed: int) -> World:
     if not sites and cell.graph is not None:
         sites = cell.graph.names
     roles = assign_peer_roles(cell, count, sites=sites)
+    for setting in ("peers.speeds", "network.uplinks_bytes_per_s"):
+        values = cell.get_setting(setting)
+        if values is not None and len(values) != count:
+            message = f"{setting} has {len(values)} values, but there are {count} peers."
+            raise ScenarioError(message, "give one value for each peer")
+    speeds = peers.speeds or (1.0,) * count
     plans = tuple(
         PeerPlan(
             name=name,
             rows=partitioned.shares[k],
             test=partitioned.dataset.site_tests[k] if partitioned.dataset.site_tests else None,
             joins_at=peers.late_at_s if k in roles["late"] else 0.0,
-            cpu=peers.slow_cpu if k in roles["slow"] else 1.0,
+            cpu=speeds[k] * (peers.slow_cpu if k in roles["slow"] else 1.0),
             liar=cell.attack.kind if k in roles["liars"] else None,
             lies_from=cell.attack.at_s,
         )
@@ -572,6 +629,7 @@ def build_world(cell: Cell, seed: int) -> World:
             network.loss,
             pairs,
             uplink_bytes_per_s=network.uplink_bytes_per_s,
+            uplinks_bytes_per_s=network.uplinks_bytes_per_s,
         ),
         faults=faults,
         period_s=protocol.period_s,

@@ -22,7 +22,7 @@ from peer.drafting.options import (
     normalize_settings,
 )
 from peer.drafting.rules import apply_rules
-from peer.home.toml import Table
+from peer.home.toml import Table, suggest_spelling
 from peer.learning.model_plugins import list_all_kinds
 from peer.tabular.io.formats.sklearn_datasets import DATASETS
 from protocol.cards.forecasts import FORECAST_MODEL, MAX_HORIZON_STEPS
@@ -38,11 +38,26 @@ Share = Annotated[float, Meta(ge=0, le=1)]
 PeerList = Annotated[tuple[int | str, ...], Meta(min_length=1)]
 """Peers by their zero-based indices, their names or the names of their sites."""
 
-LIST_SETTINGS: Final = (("attack", "peers"), ("data", "drop"))
+LIST_SETTINGS: Final = (
+    ("attack", "peers"),
+    ("data", "drop"),
+    ("peers", "speeds"),
+    ("network", "uplinks_bytes_per_s"),
+)
 """The settings whose value is a list, and which therefore cannot be swept."""
 
 STRUCTURED_PARTITIONS: Final = ("sites", "vertical", "permuted", "shifted", "targets", "logs")
 """The partitions that also determine the rows themselves, or each peer's test rows."""
+
+PARTITIONS: Final = (
+    "iid",
+    "dirichlet",
+    "shards",
+    "quantity",
+    "features",
+    "files",
+    *STRUCTURED_PARTITIONS,
+)
 
 if TYPE_CHECKING:
     ModelName = str
@@ -80,23 +95,7 @@ class Data(Table, frozen=True):
     where: Annotated[
         str | None, Meta(description="condition that the rows must meet, as in task new --where")
     ] = None
-    partition: Annotated[
-        Literal[
-            "iid",
-            "dirichlet",
-            "shards",
-            "quantity",
-            "features",
-            "files",
-            "sites",
-            "vertical",
-            "permuted",
-            "shifted",
-            "targets",
-            "logs",
-        ],
-        Meta(description="how rows are partitioned among peers"),
-    ] = "iid"
+    partition: Annotated[str, Meta(description="how rows are partitioned among peers")] = "iid"
     alpha: Annotated[
         float, Meta(gt=0, le=1e6, description="concentration: 0.1 is severe skew, 100 hardly any")
     ] = 0.1
@@ -127,6 +126,17 @@ class Data(Table, frozen=True):
     initial: Annotated[
         float, Meta(gt=0, lt=1, description="fraction of its rows with which a growing file starts")
     ] = 0.1
+
+    def __post_init__(self) -> None:
+        if self.partition not in PARTITIONS and not self.has_partition_function:
+            hint = suggest_spelling(self.partition, PARTITIONS)
+            raise ValueError(
+                f'partition: {self.partition!r} is not known.{hint} Name a function as "FILE.py:NAME"'
+            )
+
+    @property
+    def has_partition_function(self) -> bool:
+        return ":" in self.partition
 
     def omit_partition(self) -> Data:
         """Return the table without the settings that only divide the same rows among the peers."""
@@ -179,6 +189,10 @@ class Peers(Table, frozen=True):
     slow_cpu: Annotated[float, Meta(gt=0, le=1, description="relative CPU speed of slow peers")] = (
         0.1
     )
+    speeds: Annotated[
+        tuple[Annotated[float, Meta(ge=0.001, le=1000)], ...] | None,
+        Meta(description="list with the relative CPU speed of each peer"),
+    ] = None
     relays: Annotated[Share, Meta(description="fraction of peers without data")] = 0.0
     view: Annotated[
         Annotated[int, Meta(ge=16, le=MAX_NEIGHBOURS)] | None,
@@ -208,7 +222,15 @@ class NetworkTable(Table, frozen=True):
         Annotated[float, Meta(gt=0)] | None,
         Meta(description="upload bandwidth of a peer, shared by its links; no limit if not set"),
     ] = None
+    uplinks_bytes_per_s: Annotated[
+        tuple[Annotated[float, Meta(gt=0)], ...] | None,
+        Meta(description="list with the upload bandwidth of each peer"),
+    ] = None
     loss: Annotated[float, Meta(ge=0, lt=1, description="packet loss rate")] = 0.0
+
+    def __post_init__(self) -> None:
+        if self.uplink_bytes_per_s is not None and self.uplinks_bytes_per_s is not None:
+            raise ValueError("takes either uplink_bytes_per_s or uplinks_bytes_per_s")
 
 
 class Churn(Table, frozen=True):
@@ -730,3 +752,6 @@ class ScenarioHeader(Table, frozen=True):
     target: Annotated[
         float | None, Meta(description="score to reach; derived from the pooled score if not set")
     ] = None
+    keep_weights: Annotated[
+        bool, Meta(description="store each peer's final weights of your own model or algorithm")
+    ] = False

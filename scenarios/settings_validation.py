@@ -53,14 +53,17 @@ def reject_deep_keys(text: str, label: str) -> None:
             raise make_nesting_error(label)
 
 
-def reject_large_sweep(axes: Mapping[tuple[str, str], Sequence[Any]]) -> None:
-    """Raise SettingError if the values of the swept settings combine to more than `MAX_CELLS`."""
-    n_cells = 1
-    for (table, key), values in axes.items():
-        n_cells *= len(values)
-        if n_cells > MAX_CELLS:
-            message = f"[{table}] {key} brings the sweep to {n_cells:,} cells; {MAX_CELLS:,} is the maximum. Sweep fewer settings or values."
-            raise SettingError((table,), key, message)
+def reject_large_sweep(sweeps: Sequence[Mapping[tuple[str, str], Sequence[Any]]]) -> None:
+    """Raise SettingError if the axes of all sweeps combine to more than `MAX_CELLS`."""
+    n_earlier = 0
+    for axes in sweeps:
+        n_cells = 1
+        for (table, key), values in axes.items():
+            n_cells *= len(values)
+            if n_earlier + n_cells > MAX_CELLS:
+                message = f"[{table}] {key} brings the sweep to {n_earlier + n_cells:,} cells; {MAX_CELLS:,} is the maximum. Sweep fewer settings or values."
+                raise SettingError((table,), key, message)
+        n_earlier += n_cells
 
 
 def reject_deep_nesting(document: Mapping[str, Any], label: str) -> None:
@@ -99,8 +102,8 @@ def reject_duplicate_values(
 
 
 def check_scoring(cell: Cell) -> None:
-    """Raise SettingError if a cell selects a target, a metric, a variant or a later attack that its kind of
-    experiment cannot provide.
+    """Raise SettingError if a cell selects a target, a metric, a variant or a later attack that
+    its kind of experiment cannot provide.
     """
     if cell.attack.at_s and cell.has_user_code:
         message = "[attack] at_s does not apply to your own model or algorithm."
@@ -175,10 +178,11 @@ def reject_ineffective_settings(cells: Sequence[Cell]) -> None:
         )
 
 
-def check_user_code(cell: Cell, given: Mapping[str, Mapping[str, Any]]) -> None:
-    """Raise SettingError if the user's functions are incomplete, or if the `given` tables have
+def check_user_code(cell: Cell) -> None:
+    """Raise SettingError if the user's functions are incomplete, or if the cell was given
     settings that they would ignore.
     """
+    given = cell.given
     if given.get("model") and None in (cell.model.build, cell.model.train):
         raise SettingError(("model",), None, "[model] needs both build and train.")
     for name in cell.parameters:
@@ -192,7 +196,11 @@ def check_user_code(cell: Cell, given: Mapping[str, Mapping[str, Any]]) -> None:
         message = "A directed graph needs your own [algorithm], because Chinwag's links work in both directions."
         raise SettingError(("peers",), "topology", message)
     if not cell.has_user_code:
-        for table in ("algorithm", "parameters"):
+        if cell.keeps_weights:
+            message = "[scenario] keep_weights applies only to your own model or algorithm."
+            raise SettingError(("scenario",), "keep_weights", message)
+        takes_parameters = cell.data.has_partition_function
+        for table in ("algorithm",) if takes_parameters else ("algorithm", "parameters"):
             if given.get(table):
                 raise SettingError(
                     (table,),

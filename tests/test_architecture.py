@@ -69,11 +69,13 @@ def imports(tree: ast.Module) -> set[str]:
 @pytest.mark.slow
 def test_unsafe_serializers_are_not_imported() -> None:
     """A sweep passes the user's functions to the user's own workers, as multiprocessing and Dask do
-    with every job. The other exception tests that pickled estimators load in newer versions.
+    with every job, and the testbed to its training scripts. The other exception tests that pickled
+    estimators load in newer versions.
     """
     candidates = modules(*SOURCES, containing="|".join(UNSAFE))
     found = {name: imports(tree) & UNSAFE for name, tree in candidates}
     assert found.pop("scenarios/sweep_executors.py") == {"cloudpickle"}
+    assert found.pop("scenarios/testbed/script_jobs.py") == {"cloudpickle"}
     assert [name for name, unsafe in found.items() if unsafe] == ["tests/promises/notebook.py"]
 
 

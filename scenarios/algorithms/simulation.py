@@ -11,7 +11,8 @@ import numpy as np
 from protocol.cards.tasks import Task
 
 from ..cells import Cell
-from ..experiments.local_training import Array, LocalTraining, keep_finite
+from ..experiments.local_training import LocalTraining
+from ..experiments.peer_scores import PeerScorer
 from ..experiments.user_code import UserFunction, preserve_global_generators
 from ..reporting.results import HOLDS
 from ..sim.byzantine import POISONING_ATTACKS
@@ -48,7 +49,7 @@ class AlgorithmSimulation:
                 POISONING_ATTACKS[plan.liar](trainer, Random(random.getrandbits(64)))
             trainers.append(trainer)
         n_peers = len(world.peers)
-        queue = EventQueue()
+        self.queue = EventQueue()
         is_directed = cell.graph is not None and cell.graph.is_directed
         self._environment = Environment(
             settings=cell.algorithm,
@@ -57,8 +58,8 @@ class AlgorithmSimulation:
             enough_rounds=world.exchanges,
             training=training,
             graph=CommunicationGraph(n_peers, world.weather.topology, is_directed=is_directed),
-            queue=queue,
-            links=MessageLinks(world.weather, queue, Random(random.getrandbits(64)), n_peers),
+            queue=self.queue,
+            links=MessageLinks(world.weather, self.queue, Random(random.getrandbits(64)), n_peers),
             random=random,
             n_unfinished=n_peers,
             n_short=n_peers,
@@ -74,7 +75,7 @@ class AlgorithmSimulation:
         self._samples: list[Sample] = []
         self._spread: list[tuple[float, float]] = []
         self._measurements = PeerMeasurements(world.compared_groups)
-        self._scores: dict[int, tuple[Array, float | None]] = {}
+        self._scorer = PeerScorer(training)
 
     def run(self) -> Outcome:
         """Run the algorithm. Raise `ScenarioError` if the user's code fails."""
@@ -107,6 +108,7 @@ class AlgorithmSimulation:
             violations=(),
             missed_deadlines=environment.n_missed_deadlines,
             measurements=self._measurements,
+            weights=self._scorer.weights,
         )
 
     def _is_over(self) -> bool:
@@ -131,20 +133,11 @@ class AlgorithmSimulation:
         models = {}
         for device in self._environment.devices:
             number = device.number
-            score = self._score(device)
-            self._samples.append(Sample(now, number, device.n_completed, bytes_sent[number], score))
+            sample = Sample(now, number, device.n_completed, bytes_sent[number], None)
+            self._samples.append(self._scorer.add_score(sample, device.model, device.trainer.test))
             if device.model is not None:
                 models[number] = device.model.astype(np.float64)
         online = [device.number for device in self._environment.devices if device.is_online]
         self._measurements.compare_models(now, models, online)
         if running := [models[peer] for peer in online if peer in models]:
             self._spread.append((now, measure_spread(running)))
-
-    def _score(self, device: Device) -> float | None:
-        if device.model is None:
-            return None
-        scored, score = self._scores.get(device.number, (None, None))
-        if scored is not device.model:
-            score = keep_finite(self._environment.training.score(device.model, device.trainer.test))
-            self._scores[device.number] = (device.model, score)
-        return score

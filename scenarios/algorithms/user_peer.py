@@ -12,7 +12,7 @@ from numpy.typing import ArrayLike
 
 from ..cells import ScenarioError, derive_rng
 from ..experiments.local_training import Array, reject_divergence
-from ..experiments.user_code import CODE_HINT, UserFunction
+from ..experiments.user_code import CODE_HINT, UserFunction, preserve_global_generators
 from ..sim.trainer import SimulatedTrainer
 from .device import Device, Environment
 from .messages import Message, compute_size_bytes, freeze_arrays
@@ -35,6 +35,8 @@ class Peer:
         The index of this peer, from 0.
     n_peers : int
         The number of peers in the scenario.
+    shapes : dict
+        The shape of each of the model's tensors by its name, in their order within `weights`.
     """
 
     is_averaging: ClassVar[bool] = False
@@ -48,6 +50,8 @@ class Peer:
         self.__weights = device.environment.training.initial.astype(np.float32)
         self.number = device.number
         self.n_peers = device.environment.graph.n_peers
+        tensors = device.environment.training.layout.tensors
+        self.shapes = {tensor.name: tensor.shape for tensor in tensors}
 
     def start(self) -> None:
         """Set up this peer's state. An override receives the `[parameters]` that it names."""
@@ -135,6 +139,21 @@ class Peer:
         """Return a copy of `weights` after one round of training on this peer's rows."""
         self.__n_trainings += 1
         return self.__device.train(self.__convert(weights), self.__n_trainings)
+
+    def score(self, weights: ArrayLike) -> float:
+        """Return the score of `weights` on this peer's training rows. It takes no virtual time."""
+        training = self.__device.environment.training
+        # Scoring seeds the global generators, from which the algorithm may be drawing.
+        with preserve_global_generators():
+            return training.score(self.__convert(weights), self.__device.rows, self.number).value
+
+    def split(self, weights: Array) -> dict[str, Array]:
+        """Return the tensors of flat weights by name. They are views, so edits change `weights`."""
+        if np.shape(weights) != self.__weights.shape:
+            raise ValueError(
+                f"weights must have shape {self.__weights.shape}, not {np.shape(weights)}"
+            )
+        return self.__device.environment.training.layout.split(weights)
 
     def send(self, to: int | Iterable[int], /, **arrays: ArrayLike) -> None:
         """Send named arrays or numbers to one neighbour, or to each of several.

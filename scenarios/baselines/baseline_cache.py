@@ -1,4 +1,4 @@
-"""The baselines that the cells of a sweep share, and the time that they take.
+"""The baselines that the cells of a sweep share, the time that they take, and the runs' progress.
 
 The workers of a sweep meet in a temporary folder. Each baseline has an SQLite file there, whose
 lock makes a second worker wait for the result, and is released if the first is killed. A worker on
@@ -8,6 +8,8 @@ another machine lacks the folder, and computes its baselines itself.
 from __future__ import annotations
 
 import hashlib
+import os
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -63,6 +65,25 @@ class BaselineCache:
             yield
             file.write(str(time.monotonic() - started))
         Path(marker).rename(Path(marker).with_suffix(".seconds"))
+
+    @contextmanager
+    def track(self, cost: float) -> Iterator[Callable[[float], None]]:
+        """Yield a function that publishes the finished share of a run with this estimated cost."""
+        if self.folder is None or not self.folder.is_dir():
+            yield lambda share: None
+            return
+        with open(self.folder / f"{os.getpid()}-{threading.get_ident()}.progress", "wb", 0) as file:
+
+            def publish(share: float) -> None:
+                file.seek(0)
+                file.write(b"%24.6f" % (share * cost))
+
+            yield publish
+            publish(0.0)  # The display now counts the run as finished.
+
+    def sum_progress(self) -> float:
+        """Return the finished part of the cost of the runs that are under way."""
+        return sum(float(path.read_bytes() or 0) for path in self._list_files("*.progress"))
 
     def list_running(self) -> list[str]:
         """Return the names of the baselines that are being computed."""

@@ -66,7 +66,7 @@ class Baselines:
 class BaselineSelection:
     """Computes the baselines that a cell selects, unless another cell has computed equal ones.
 
-    `parameters` are those that the functions of the user's model take. Without
+    `parameters` are those that the functions of the user's model and partition take. Without
     `is_partitioned`, a baseline does not depend on how the rows are divided among the peers.
     """
 
@@ -133,7 +133,7 @@ def compute_baselines(
         return Baselines(*forecasts.score_baselines(dataset))
     if dataset.task.metric is None:
         return Baselines({}, no_scores)
-    selection = BaselineSelection(cell, seed, cache or BaselineCache())
+    selection = BaselineSelection(cell, seed, cache or BaselineCache(), cell.parameters)
     is_heterogeneous = cell.data.partition in heterogeneous_data.PARTITIONS
     score_alone: Callable[[], PeerScores] = partial(score_local_baselines, data_split)
     score_pooled = partial(score_pooled_baseline, data_split)

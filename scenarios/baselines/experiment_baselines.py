@@ -59,6 +59,8 @@ UNMOVED_NOTE: Final = (
     "constant's."
 )
 
+UNCHANGED_NOTE: Final = "All peers ended with the initial weights."
+
 FitState = Literal["converged", "improving", "unmoved", "diverged"]
 
 STATES: Final = get_args(FitState)
@@ -166,11 +168,13 @@ def _compute_pooled(
     shares = [rows for rows in split.shares if rows is not None]
     n_groups = count_groups(cell.data.partition)
     groups = [split.dataset.train]
-    if n_groups > 1:
+    is_partitioned = n_groups > 1 or cell.data.has_partition_function
+    if is_partitioned:
+        # The user's own partition may omit or repeat rows.
         groups = [concatenate_rows(shares[k::n_groups]) for k in range(min(n_groups, len(shares)))]
-    counts_peers = any("n_peers" in functions[role].names for role in functions.keys() & {"train"})
-    if n_groups == 1 and not counts_peers:
-        selection = replace(selection, is_partitioned=False)
+    for role, argument in (("train", "n_peers"), ("score", "peer")):
+        is_partitioned |= role in functions and argument in functions[role].names
+    selection = replace(selection, is_partitioned=is_partitioned)
     return selection.compute("pooled", Fit, partial(_train_pooled, create_training, world, groups))
 
 
@@ -218,13 +222,16 @@ def _train_for_rounds(
 def _train_to_convergence(
     training: LocalTraining, peer: int, rows: Rows, min_rounds: int, max_rounds: int, tests: Tests
 ) -> Fit:
-    """Train until the score has moved and then stopped improving.
+    """Train until the score has moved and then stopped improving. If a class is rare, the score
+    stays at the initial model's or the constant's for long.
 
     The model is scored at both bounds and after every power of two, and the best score counts.
     """
     weights = training.initial
     best = -math.inf
-    scores_by_power = [score_on_tests(training, weights, tests)]
+    trivial = _list_trivial_scores(training, tests)
+    earlier_score = trivial[0]
+    earlier_weights = weights
     best_by_power: list[float] = []
     state: FitState = "improving"
     for number in range(1, max_rounds + 1):
@@ -243,39 +250,41 @@ def _train_to_convergence(
             score = score_on_tests(training, weights, tests)
             best = max(best, score)
         if is_power_of_two:
-            scores_by_power.append(score)
             best_by_power.append(best)
-            has_moved = _has_moved(training, weights, tests, scores_by_power)
+            has_moved = not any(
+                math.isclose(score, each, rel_tol=RELATIVE_TOLERANCE) for each in trivial
+            )
+            # If the weights are at rest too, no amount of training would end a plateau.
+            if has_moved and score == earlier_score and not np.allclose(weights, earlier_weights):
+                has_moved = not _gives_one_answer(training, weights, tests, score)
+            earlier_score = score
+            earlier_weights = weights
             state = "improving" if has_moved else "unmoved"
             if has_moved and number >= min_rounds and _is_level(best_by_power):
                 return Fit(keep_finite(best), number, "converged")
     return Fit(keep_finite(best), max_rounds, state)
 
 
-def _has_moved(
-    training: LocalTraining, weights: Array, tests: Tests, scores: Sequence[float]
-) -> bool:
-    """Return True if the last of `scores` is neither the initial model's, which is the first, nor
-    the constant's. Accuracy stays there for long if a class is rare.
-    """
-    score = scores[-1]
+def _list_trivial_scores(training: LocalTraining, tests: Tests) -> list[float]:
+    """Return the scores of the initial model and, in accuracy or R², of the constant."""
     test_sets = list(tests.values())
     is_numeric = test_sets[0].y.dtype.kind == "f"
     constant = score_constant_answer("r2" if is_numeric else "accuracy", test_sets)
-    for trivial in (scores[0], constant):
-        if trivial is not None and math.isclose(score, trivial, rel_tol=RELATIVE_TOLERANCE):
-            return False
-    if score != scores[-2]:
-        return True
-    # The constant's value is unknown for the user's own metric. However, a model that gives one
-    # answer keeps its score when all rows get the same features.
+    initial = score_on_tests(training, training.initial, tests)
+    return [initial] if constant is None else [initial, constant]
+
+
+def _gives_one_answer(training: LocalTraining, weights: Array, tests: Tests, score: float) -> bool:
+    """Return True if a model keeps its score when all rows get the same features. This reveals the
+    constant's score in any metric.
+    """
     blinded = {
         peer: replace(rows, X=rows.X[np.zeros(len(rows), int)]) for peer, rows in tests.items()
     }
     try:
-        return score_on_tests(training, weights, blinded) != score
+        return score_on_tests(training, weights, blinded) == score
     except ScenarioError:
-        return True  # The metric is not defined for one answer, so the model gives several.
+        return False  # The metric is not defined for one answer, so the model gives several.
 
 
 def _is_level(best_by_power: Sequence[float]) -> bool:

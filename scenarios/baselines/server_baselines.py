@@ -99,12 +99,14 @@ def run_scaffold(
 def select_tests(training: LocalTraining, world: World, peers: Sequence[int]) -> Tests:
     """Return the test rows of `peers`, or only of the first if all would get the same score."""
     tests = {peer: rows for peer in peers if (rows := world.peers[peer].test) is not None}
-    return tests or {peers[0]: world.test}
+    return tests or dict.fromkeys(peers if training.scores_by_peer else peers[:1], world.test)
 
 
 def score_on_tests(training: LocalTraining, weights: Array, tests: Tests) -> float:
     """Return the mean score of one model over some peers' test rows."""
-    return round(fmean(training.score(weights, rows) for rows in tests.values()), 9)
+    return round(
+        fmean(training.score(weights, rows, peer).value for peer, rows in tests.items()), 9
+    )
 
 
 def _average(vectors: Array, cohort: Cohort) -> Array:

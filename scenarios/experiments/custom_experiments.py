@@ -1,19 +1,18 @@
 """Experiments with the user's own model or algorithm.
 
 An algorithm runs in `AlgorithmSimulation`. A model without one runs in the daemon's core, under the
-round protocol that `chinwag.participate` would use.
+round protocol that `chinwag.participate` would use, either simulated or on real daemons.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 import numpy as np
 
-from peer.core.custom_models.checkpoints import Checkpoint
 from peer.core.custom_models.training_coordinator import CustomModels
 from peer.core.overlay.connection_table import KEPT_INBOUND_LINKS
 from peer.learning.custom_models.weight_updates import Weights
@@ -24,41 +23,49 @@ from protocol.wire import WireError
 from ..algorithms.simulation import AlgorithmSimulation
 from ..baselines.baseline_cache import BaselineCache
 from ..baselines.built_in import Baselines, BaselineSelection
-from ..baselines.experiment_baselines import compute_experiment_baselines
-from ..cells import Cell, ScenarioError
+from ..baselines.experiment_baselines import UNCHANGED_NOTE, compute_experiment_baselines
+from ..cells import Cell, RunBackend, ScenarioError
 from ..datasets import Dataset
+from ..reporting.final_weights import encode_weights
 from ..scenario import partition_dataset
 from ..sim.custom_models import CustomSimulation, Script
 from ..sim.host import SimulatedHost
-from ..sim.inputs_and_results import Outcome, World
-from .local_training import (
-    Array,
-    BuiltinTraining,
-    LocalTraining,
-    UserTraining,
-    keep_finite,
-    train_peer,
-)
+from ..sim.inputs_and_results import Outcome, Sample, World
+from ..testbed.runner import run_live
+from ..testbed.script_jobs import ScriptJob
+from ..testbed.scripted_run import ScriptedRun
+from .local_training import Array, LocalTraining, build_training, train_peer
+from .peer_scores import PeerScorer
 from .user_code import SIGNATURES, UserFunction, load_functions
 
 
 def run_experiment(
-    cell: Cell, world: World, seed: int, cache: BaselineCache
-) -> tuple[Outcome, Baselines]:
-    """Simulate a cell that names the user's functions, and compute its baselines. Raise
-    `ScenarioError` if a function fails.
+    cell: Cell,
+    world: World,
+    seed: int,
+    on: RunBackend,
+    cache: BaselineCache,
+    on_progress: Callable[[float], None],
+) -> tuple[Outcome, Baselines, bytes]:
+    """Run a cell that names the user's functions, and compute its baselines. The last value is the
+    file of final weights, or empty. Raise `ScenarioError` if a function fails.
     """
     with load_functions(cell, seed) as functions:
         split = partition_dataset(cell, seed)
         dataset = split.dataset
         create_training = partial(build_training, cell, dataset, seed, len(world.peers), functions)
         training = create_training()
-        if cell.algorithm.has_rule:
-            outcome = AlgorithmSimulation(
-                cell, world, seed, dataset.task, training, functions
-            ).run()
+        if on == "sim":
+            simulation = _create_simulation(cell, world, seed, dataset, training, functions)
+            simulation.queue.watch(world.seconds, on_progress)
+            outcome = simulation.run()
         else:
-            outcome = _create_experiment(cell, world, seed, training).run()
+            # A mistake in `score` would otherwise appear only after the run.
+            training.score(training.initial, dataset.get_test_rows(0), 0)
+            turns_s = tuple(cell.algorithm.train_s / plan.cpu for plan in world.peers)
+            job = ScriptJob(cell, seed, dataset, turns_s)
+            create_run = partial(ScriptedRun, job, _choose_settings(cell), training)
+            outcome = run_live(world, seed, on, on_progress, create_run)
         selection = BaselineSelection(cell, seed, cache, _list_model_parameters(cell, functions))
         baselines = compute_experiment_baselines(
             selection, world, split, outcome, create_training, functions
@@ -67,24 +74,26 @@ def run_experiment(
         summary | {"alone": alone}
         for summary, alone in zip(outcome.peers, baselines.each, strict=True)
     ]
-    return replace(outcome, peers=peers), baselines
+    if _are_unchanged(outcome, training.initial):
+        baselines = replace(baselines, notes=(*baselines.notes, UNCHANGED_NOTE))
+    weights_file = b""
+    if cell.keeps_weights:
+        weights_file = encode_weights(outcome.weights, training.layout, training.scaling)
+    return replace(outcome, peers=peers), baselines, weights_file
+
+
+def _are_unchanged(outcome: Outcome, initial: Array) -> bool:
+    """Return True if rounds were completed, and moved no peer's weights beyond rounding errors."""
+    if not outcome.weights or not any(peer["exchanges"] for peer in outcome.peers):
+        return False
+    return all(np.allclose(each, initial, rtol=1e-6, atol=0) for each in outcome.weights.values())
 
 
 def _list_model_parameters(cell: Cell, functions: Mapping[str, UserFunction]) -> dict[str, Any]:
-    """Return the parameters that the functions of `[model]` take. No other affects a baseline."""
-    roles = [role for role in functions if SIGNATURES[role].table == "model"]
+    """Return the parameters that the model and the partition take. No other affects a baseline."""
+    roles = [role for role in functions if SIGNATURES[role].table != "algorithm"]
     names = {name for role in roles for name in functions[role].names}
     return {name: value for name, value in cell.parameters.items() if name in names}
-
-
-def build_training(
-    cell: Cell, dataset: Dataset, seed: int, n_peers: int, functions: Mapping[str, UserFunction]
-) -> LocalTraining:
-    """Return the local training of the user's model, or of the built-in one if there is none."""
-    if "train" not in functions:
-        return BuiltinTraining(dataset.task, dataset.train, seed)
-    is_standardized = cell.model.features == "standardized"
-    return UserTraining(functions, dataset, n_peers, is_standardized=is_standardized)
 
 
 def check_graph(cell: Cell, world: World) -> None:
@@ -98,7 +107,16 @@ def check_graph(cell: Cell, world: World) -> None:
         )
 
 
-def _create_experiment(cell: Cell, world: World, seed: int, training: LocalTraining) -> Experiment:
+def _create_simulation(
+    cell: Cell,
+    world: World,
+    seed: int,
+    dataset: Dataset,
+    training: LocalTraining,
+    functions: Mapping[str, UserFunction],
+) -> AlgorithmSimulation | Experiment:
+    if cell.algorithm.has_rule:
+        return AlgorithmSimulation(cell, world, seed, dataset.task, training, functions)
     try:
         return Experiment(cell, world, seed, training)
     except WireError as error:
@@ -122,7 +140,7 @@ class Experiment(CustomSimulation):
         self._training = training
         self._finished: set[int] = set()
         self._diverged: set[int] = set()
-        self._scored: dict[int, tuple[Checkpoint, float | None]] = {}
+        self._scorer = PeerScorer(training)
         scripts = [
             Script(partial(self._train_peer, peer), seconds=cell.algorithm.train_s)
             for peer in range(len(world.peers))
@@ -151,6 +169,7 @@ class Experiment(CustomSimulation):
             verdicts={name: outcome.verdicts[name] for name in names},
             violations=violations,
             coverage=(),
+            weights=self._scorer.weights,
         )
 
     # Hooks of the simulation
@@ -185,19 +204,15 @@ class Experiment(CustomSimulation):
             self._finished.add(host.number)
             self.command(host, "attach", False)
 
-    def _measure(self, host: SimulatedHost) -> tuple[float | None, Array | None]:
+    def _add_score(self, sample: Sample, host: SimulatedHost) -> tuple[Sample, Array | None]:
         checkpoint = host.disk.checkpoints.get((self.task_id, "latest"))
         if host.node is not None and self.task_id in host.node.extensions.get(CustomModels).runs:
             run = self.get_protocol(host).run
             checkpoint = checkpoint if run.is_unloaded else run.checkpoint
-        if checkpoint is None or host.number in self._diverged:
-            return None, None
-        weights = checkpoint.state[0]
-        scored, score = self._scored.get(host.number, (None, None))
-        if scored is not checkpoint:
-            score = keep_finite(self._training.score(weights, host.trainer.test))
-            self._scored[host.number] = (checkpoint, score)
-        return score, weights.astype(np.float64)
+        weights = None
+        if checkpoint is not None and host.number not in self._diverged:
+            weights = checkpoint.state[0].astype(np.float64)
+        return self._scorer.add_score(sample, weights, host.trainer.test), weights
 
     def _train_peer(self, peer: int, weights: Weights) -> tuple[Weights, dict[str, float]]:
         host = self.hosts[peer]

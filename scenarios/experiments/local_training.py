@@ -11,6 +11,7 @@ import sys
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
@@ -36,14 +37,26 @@ from protocol.cards.tasks import Task
 from protocol.custom_models.messages import MAX_MAGNITUDE
 from protocol.custom_models.task_definition import SharedTensor
 
-from ..cells import ScenarioError, derive_rng
+from ..cells import Cell, ScenarioError, derive_rng
 from ..datasets import Dataset
+from ..reporting.final_weights import standardize_features
+from ..reporting.results import RESERVED_COLUMNS
 from ..sim.scoring import Scorer
 from ..sim.trainer import SimulatedTrainer
 from ..sources.example_store import split_batches
 from .user_code import CODE_HINT, UserFunction
 
 Array = NDArray[Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Score:
+    """A model's score. If the user's function returns a dictionary, `named` holds all its values,
+    or None for those that are not finite.
+    """
+
+    value: float
+    named: Mapping[str, float | None] = field(default_factory=dict)
 
 
 def has_diverged(weights: Array) -> bool:
@@ -89,6 +102,10 @@ class LocalTraining(ABC):
 
     layout: Layout
     initial: Array
+    scores_by_peer = False
+    """True if the score of the same weights and rows may differ between peers."""
+    scaling: tuple[Array, Array] | None = None
+    """The mean and deviation with which the user's model gets its features, if they are scaled."""
 
     def __init__(self) -> None:
         self.states: dict[int, dict[str, Any]] = defaultdict(dict)
@@ -103,8 +120,8 @@ class LocalTraining(ABC):
         """
 
     @abstractmethod
-    def score(self, weights: Array, rows: Rows) -> float:
-        """Return the score of the model with the given weights on test rows."""
+    def score(self, weights: Array, rows: Rows, peer: int) -> Score:
+        """Return the score of a peer's model with the given weights on some rows."""
 
 
 class BuiltinTraining(LocalTraining):
@@ -179,9 +196,9 @@ class BuiltinTraining(LocalTraining):
                 errors = (errors @ arrays[coef].mT) * (activations[depth] > 0.0)
         return gradients
 
-    def score(self, weights: Array, rows: Rows) -> float:
+    def score(self, weights: Array, rows: Rows, peer: int) -> Score:
         model = fit(self._task, self._statistics, self.layout.split(weights.astype(np.float64)))
-        return self._scorer.score(model, rows)
+        return Score(self._scorer.score(model, rows))
 
     def _sample(self, peer: int, rows: Rows, round: int) -> tuple[Array, Array, float]:
         """Return a client's mini-batches for one round, their targets, and the factor by which
@@ -224,7 +241,9 @@ class UserTraining(LocalTraining):
         self._task = dataset.task
         self._examples = dataset.examples
         self._n_peers = n_peers
-        self._scaling = _compute_scaling(dataset) if is_standardized else None
+        self.scaling = _compute_scaling(dataset) if is_standardized else None
+        self.scores_by_peer = "score" in functions and "peer" in functions["score"].names
+        self._score_names: tuple[str, ...] | None = None
         self._standardized: dict[int, tuple[Rows, Array]] = {}
         """The features of each set of rows by its id. Keeping the rows keeps that id unique."""
         self._instances: dict[int, tuple[Any, ModelAdapter]] = defaultdict(self._build)
@@ -241,13 +260,13 @@ class UserTraining(LocalTraining):
             [self._train_peer(weights, peer, rows, round) for peer, rows in clients.items()]
         )
 
-    def score(self, weights: Array, rows: Rows) -> float:
+    def score(self, weights: Array, rows: Rows, peer: int) -> Score:
         self._scored_adapter.write(self.layout.split(weights.astype(np.float32)))
         if not self._scored_adapter.is_module:
-            return self._evaluate(rows)
+            return self._evaluate(rows, peer)
         self._scored_model.eval()
         with sys.modules["torch"].no_grad():
-            return self._evaluate(rows)
+            return self._evaluate(rows, peer)
 
     def _build(self) -> tuple[Any, ModelAdapter]:
         build = self._functions["build"]
@@ -309,7 +328,7 @@ class UserTraining(LocalTraining):
             features = self._scale_table(rows).copy()
             target = rows.y.copy()
         else:
-            features = self._scale(self._examples.take_features(rows))
+            features = standardize_features(self._examples.take_features(rows), self.scaling)
             target = self._examples.take_targets(rows)
         if not self._scored_adapter.is_module:
             return features, target
@@ -323,29 +342,39 @@ class UserTraining(LocalTraining):
         # Double precision is NumPy's default, but a module takes only the type of its parameters.
         return tensor.to(next(self._scored_model.parameters()).dtype)
 
-    def _scale(self, features: Array) -> Array:
-        if self._scaling is None:
-            return features
-        mean, deviation = self._scaling
-        return np.asarray(np.nan_to_num((features - mean) / deviation))
-
     def _scale_table(self, rows: Rows) -> Array:
         if id(rows) not in self._standardized:
-            self._standardized[id(rows)] = (rows, self._scale(rows.X))
+            self._standardized[id(rows)] = (rows, standardize_features(rows.X, self.scaling))
         return self._standardized[id(rows)][1]
 
-    def _evaluate(self, rows: Rows) -> float:
-        score = self._functions.get("score")
-        if score is None:
-            return self._compute_default_score(rows)
+    def _evaluate(self, rows: Rows, peer: int) -> Score:
+        function = self._functions.get("score")
+        if function is None:
+            return Score(self._compute_default_score(rows))
         features, target = self._convert(rows)
-        value = score.call(self._scored_model, features, target)
+        # The peer also seeds the generators, which are otherwise the same for all models.
+        returned = function.call(
+            self._scored_model, features, target, peer=peer if self.scores_by_peer else 0
+        )
+        names = tuple(returned) if isinstance(returned, Mapping) else ()
         try:
-            return float(value)
+            values = [float(returned[name]) for name in names] or [float(returned)]
         except TypeError, ValueError, RuntimeError:
-            raise ScenarioError(
-                f"{score.label} must return one number, not {type(value).__name__}.", CODE_HINT
-            ) from None
+            message = f"{function.label} must return one number or a dictionary of numbers, not {returned!r:.60}."
+            raise ScenarioError(message, CODE_HINT) from None
+        self._check_score_names(names, function.label)
+        return Score(values[0], dict(zip(names, map(keep_finite, values), strict=False)))
+
+    def _check_score_names(self, names: tuple[Any, ...], label: str) -> None:
+        if self._score_names not in (None, names):
+            message = f"{label} must always return the same keys in the same order, but returned {self._score_names} and then {names}."
+            raise ScenarioError(message, CODE_HINT)
+        self._score_names = names
+        # The first value is in the column "score" anyway.
+        for name in names[1:] if names[:1] == ("score",) else names:
+            if not isinstance(name, str) or name in ("", *RESERVED_COLUMNS):
+                message = f"{label} returned the key {name!r}, which cannot name a new column."
+                raise ScenarioError(message, "rename the key")
 
     def _compute_default_score(self, rows: Rows) -> float:
         """Return the accuracy or R² of a module's outputs or of an estimator's predictions."""
@@ -380,6 +409,16 @@ class UserTraining(LocalTraining):
                 hint,
             )
         return float(np.mean(predictions == target))
+
+
+def build_training(
+    cell: Cell, dataset: Dataset, seed: int, n_peers: int, functions: Mapping[str, UserFunction]
+) -> LocalTraining:
+    """Return the local training of the user's model, or of the built-in one if there is none."""
+    if "train" not in functions:
+        return BuiltinTraining(dataset.task, dataset.train, seed)
+    is_standardized = cell.model.features == "standardized"
+    return UserTraining(functions, dataset, n_peers, is_standardized=is_standardized)
 
 
 def _compute_scaling(dataset: Dataset) -> tuple[Array, Array]:

@@ -1,4 +1,4 @@
-"""Loading and calling the functions that a scenario names in `[model]` and `[algorithm]`.
+"""Loading and calling the functions that a scenario names, as in `[model]` and `[algorithm]`.
 
 A reference is "FILE.py:NAME", or the key of a function that was passed from Python. Parsing a
 scenario runs no code. The files are executed afresh for every run, so that their global variables
@@ -59,9 +59,10 @@ class Signature:
 _CONTEXT: Final = ("round", "n_peers", "state", "rng")
 
 SIGNATURES: Final = {
+    "partition": Signature("data", ("X", "y"), ("n_peers", "rng")),
     "build": Signature("model", (), ("n_features", "n_classes", "rng")),
     "train": Signature("model", ("model", "X", "y"), ("peer", *_CONTEXT)),
-    "score": Signature("model", ("model", "X", "y"), ()),
+    "score": Signature("model", ("model", "X", "y"), ("peer",)),
     "partners": Signature("algorithm", ("peer", "neighbours"), (*_CONTEXT, "shared_rng")),
     "peer": Signature("algorithm", ("self",), ()),
     "merge": Signature("algorithm", ("own", "received"), (*_CONTEXT, "shared_rng", "previous")),
@@ -142,6 +143,8 @@ def list_references(cell: Cell) -> dict[str, str]:
     }
     if references["peer"] == OWN_GOSSIP:
         del references["peer"]
+    if not cell.data.has_partition_function:
+        del references["partition"]
     return {role: reference for role, reference in references.items() if reference is not None}
 
 
@@ -180,10 +183,11 @@ def check_functions(cells: Sequence[Cell]) -> None:
     """
     reserved = {name for signature in SIGNATURES.values() for name in signature.optional}
     taken = set()
-    for cell in {tuple(list_references(cell).items()): cell for cell in cells}.values():
+    distinct = {(*list_references(cell).items(), *cell.parameters): cell for cell in cells}
+    for cell in distinct.values():
         with load_functions(cell, 0) as functions:
             taken |= {name for function in functions.values() for name in function.names}
-    for name in cells[0].parameters:
+    for name in dict.fromkeys(name for cell in cells for name in cell.parameters):
         if name in reserved:
             raise ScenarioError(
                 f"[parameters] {name}: Chinwag supplies an argument of this name.",
@@ -191,14 +195,15 @@ def check_functions(cells: Sequence[Cell]) -> None:
             )
         if name not in taken:
             raise ScenarioError(
-                f"[parameters] {name} has no effect: no function in [model] or [algorithm] has an argument of this name."
+                f"[parameters] {name} has no effect: no function of its cells has an argument of this name."
             )
 
 
 def list_score_parameters(cells: Sequence[Cell]) -> list[str]:
     """Return the arguments that the cells' `score` functions name. They change what it measures."""
     names: set[str] = set()
-    for cell in {cell.model.score: cell for cell in cells if cell.model.score}.values():
+    distinct = {(cell.model.score, *cell.parameters): cell for cell in cells if cell.model.score}
+    for cell in distinct.values():
         with load_functions(cell, 0) as functions:
             names.update(functions["score"].names)
     return sorted(names)

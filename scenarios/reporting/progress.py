@@ -46,6 +46,7 @@ class Progress:
         self._reports_end = reports_end
         self._cache = cache or BaselineCache()
         self._running: list[str] = []
+        self._under_way = 0.0
         self._has_ended = threading.Event()
         self._watcher = threading.Thread(target=self._watch_baselines, daemon=True)
         self._out, self._cost, self._clock = out, max(cost, 1e-9), clock
@@ -81,6 +82,7 @@ class Progress:
     def _watch_baselines(self) -> None:
         while not self._has_ended.wait(WATCH_EVERY_S):
             self.show_baselines()
+            self.show_running_cells()
 
     def show_baselines(self) -> None:
         """Name the baselines that are being computed, unless the display already does."""
@@ -91,6 +93,13 @@ class Progress:
             return
         self._running = running
         self._show(f"baseline: {join_names(running)}" if running else "")
+
+    def show_running_cells(self) -> None:
+        """Advance the display within the cells that are running, since one can take hours."""
+        under_way = self._cache.sum_progress()
+        if under_way != self._under_way:
+            self._under_way = under_way
+            self._show("running")
 
     def advise_on_baselines(self) -> None:
         """Suggest the setting `baselines` if they have taken most of the time."""
@@ -113,6 +122,7 @@ class Progress:
         finished.
         """
         self._done += cost
+        self._under_way = self._cache.sum_progress()
         self._show(label)
 
     @property
@@ -120,15 +130,16 @@ class Progress:
         """Return the estimated seconds until the sweep ends, or None until a tenth of it has run.
         The first cells also pay for imports and for shared baselines.
         """
-        if not self._done or self._done < MIN_MEASURED_SHARE * (self._cost - self._reused):
+        done = self._done + self._under_way
+        if not done or done < MIN_MEASURED_SHARE * (self._cost - self._reused):
             return None
-        remaining_cost = max(self._cost - self._reused - self._done, 0.0)
-        return remaining_cost * (self._clock() - self._started_at) / self._done
+        remaining_cost = max(self._cost - self._reused - done, 0.0)
+        return remaining_cost * (self._clock() - self._started_at) / done
 
     def _show(self, label: str) -> None:
         remaining_s = self.left_s
         estimate = "" if remaining_s is None else f"{format_duration(remaining_s)} left"
-        done = self._reused + self._done
+        done = self._reused + self._done + self._under_way
         is_end = self._reports_end and done >= self._cost * (1 - 1e-9)
         if self._bar is not None:
             self._bar.update(

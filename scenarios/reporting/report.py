@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from html import escape
 from itertools import dropwhile
@@ -33,7 +33,6 @@ from .result_comparison import (
     compare,
     describe_misses,
     estimate,
-    format_cell_label,
     format_comparison,
     group_by_cell,
     list_notes,
@@ -45,6 +44,7 @@ from .results import (
     SCORE_RANGES,
     CellResult,
     Results,
+    ResultsError,
     Sample,
     is_failure,
 )
@@ -90,6 +90,12 @@ CURVE_COLORS: Final = ("green", "blue", "purple", "ochre", "ink")
 """The curve colours of the overview chart. Their number limits how many cells a chart can
 show.
 """
+
+LINE_STYLES: Final = ((False, False), (True, False), (False, True), (True, True))
+"""The ways to tell curves of one colour apart, as (is_dashed, is_thin)."""
+
+AXES: Final = {"exchanges": 2, "bytes": 3, "time": None}
+"""The horizontal axes of scores, and their columns in a sample."""
 
 MAX_OVERVIEW_CELLS: Final = 13
 """The number of cells that fit into three overview charts, each of which repeats the first cell."""
@@ -298,7 +304,7 @@ def _build_cell_section(seed_results: Sequence[CellResult], number: int) -> _Sec
     ]
     if first.faults:
         figures.append(Figure(f"Faults (seed {first.seed})", _plot_faults(first)))
-    title = format_cell_label(first.axes) if first.axes else "Learning curves"
+    title = first.label if first.axes or first.title else "Learning curves"
     return _Section(title, f"cell {number}", figures, _render_peer_table(first))
 
 
@@ -449,6 +455,41 @@ def _plot_overviews(cells: Sequence[Sequence[CellResult]]) -> list[Figure]:
     return figures
 
 
+def render_comparison_figure(runs: Mapping[str, Results], axis: str) -> bytes:
+    """Return an SVG file with the mean score of each cell of each run over one of `AXES`.
+
+    A cell has the same colour in all runs. Raise `ResultsError` if there are too many curves to
+    tell apart, or their metrics differ.
+    """
+    results = [result for run in runs.values() for result in run.cells]
+    cells = list(dict.fromkeys(result.cell for result in results))
+    if len(runs) * math.ceil(len(cells) / len(CURVE_COLORS)) > len(LINE_STYLES):
+        message = f"One figure cannot tell {len(cells)} cells of {len(runs)} runs apart."
+        raise ResultsError(message, "compare fewer runs, or plot their tidy.csv files")
+    if len({(result.metric, result.score_names[:1]) for result in results if result.scores}) > 1:
+        raise ResultsError("One figure cannot show scores in different metrics.")
+    lines = []
+    for position, (name, run) in enumerate(runs.items()):
+        for cell, seed_results in group_by_cell(run.cells).items():
+            repetition, colour = divmod(cells.index(cell), len(CURVE_COLORS))
+            is_dashed, is_thin = LINE_STYLES[repetition * len(runs) + position]
+            for line in _build_mean_curves([seed_results], AXES[axis]):
+                label = f"{name}: {line.name}" if len(cells) > 1 else name
+                lines.append(
+                    ChartLine(
+                        label,
+                        line.points,
+                        CURVE_COLORS[colour],
+                        is_dashed=is_dashed,
+                        is_thin=is_thin,
+                    )
+                )
+    figure = _plot_scores(lines, AXES[axis], results[0].metric)
+    for content in figure_files.render_files("", figure).values():
+        return content
+    raise ResultsError("These runs have no scores to draw.")
+
+
 def _build_mean_curves(
     cells: Sequence[Sequence[CellResult]], column: int | None
 ) -> list[ChartLine]:
@@ -461,7 +502,7 @@ def _build_mean_curves(
             lines = _build_learning_curves(seed_results, column, column - 2)
         # The mean curve is absent if no peer in the cell has a model.
         drawn += [
-            ChartLine(format_cell_label(seed_results[0].axes), line.points, colour)
+            ChartLine(seed_results[0].label, line.points, colour)
             for line in lines
             if line.name == MEAN_CURVE_LABEL and line.points
         ]

@@ -12,7 +12,7 @@ import csv
 import io
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from statistics import NormalDist, fmean, median, stdev
 from typing import Any, Final, NotRequired, TypedDict
 
@@ -113,6 +113,11 @@ class ComparedCell:
     arrivals: tuple[Arrival, ...] = ()
     """Each seed's time and bytes to the target. There are none without a target."""
     target: Estimate | None = None
+    label: str = ""
+    score_name: str = ""
+    """The first key of the user's `score`, if that returns a dictionary."""
+    other_scores: Mapping[str, Estimate] = field(default_factory=dict)
+    """The final mean over the honest peers for each of its other keys."""
 
     @property
     def median_arrival(self) -> Arrival | None:
@@ -146,6 +151,7 @@ class ComparisonRecord(TypedDict):
     bytes_to_target: float | None
     seeds_never_at_target: int | None
     notes: NotRequired[list[str]]
+    other_scores: NotRequired[dict[str, EstimateRecord]]
 
 
 def t_quantile(degrees: int) -> float:
@@ -271,7 +277,21 @@ def _summarize_cell(
         estimate(r.constant_score for r in seed_results if r.constant_score is not None),
         tuple(filter(None, map(find_arrival, seed_results))),
         estimate(target for target in map(find_target, seed_results) if target is not None),
+        seed_results[0].label,
+        next((name for result in seed_results for name in result.score_names), ""),
+        _summarize_other_scores(seed_results),
     )
+
+
+def _summarize_other_scores(seed_results: Sequence[CellResult]) -> dict[str, Estimate]:
+    means: dict[str, list[float]] = {}
+    for result in seed_results:
+        for name in result.score_names[1:]:
+            final = zip(result.peers, result.named_scores[name][-len(result.peers) :], strict=True)
+            values = [value for peer, value in final if value is not None and peer.liar is None]
+            if values:
+                means.setdefault(name, []).append(fmean(values))
+    return {name: mean for name, values in means.items() if (mean := estimate(values))}
 
 
 def _is_target_trivial(result: CellResult) -> bool:
@@ -288,27 +308,12 @@ def _index_scores_by_seed(seed_results: Iterable[CellResult]) -> dict[int, float
 # Formatting
 
 
-def format_cell_label(axes: Mapping[str, Any]) -> str:
-    """Format one combination of swept parameter values as a short label, such as "alpha=0.1
-    count=16".
-    """
-    labels = []
-    for key, value in axes.items():
-        if key == "algorithm.peer":
-            labels.append(str(value).rpartition(":")[2])
-        elif key.startswith("fault"):
-            labels.append(f"{key}={value}")  # Several faults can sweep the same setting.
-        else:
-            labels.append(f"{key.rpartition('.')[2]}={value}")
-    return " ".join(labels) or "–"
-
-
 def list_notes(lines: Sequence[ComparedCell]) -> list[str]:
     """Return each distinct note of a comparison, with its cells unless it applies to all."""
     labels_by_note: dict[str, list[str]] = {}
     for line in lines:
         for note in line.notes:
-            labels_by_note.setdefault(note, []).append(format_cell_label(line.axes))
+            labels_by_note.setdefault(note, []).append(line.label)
     notes = []
     for note, labels in labels_by_note.items():
         if len(labels) < len(lines):
@@ -343,6 +348,7 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
     names = [name for name in BASELINES if any(name in line.baselines for line in lines)]
     has_reference = any("reference" in line.differences for line in lines)
     runs = {line.run for line in lines}
+    others = list(dict.fromkeys(name for line in lines for name in line.other_scores))
     head = [
         "cell",
         "seeds",
@@ -350,6 +356,7 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
         "gossip",
         "worst peer",
         "constant",
+        *others,
         *(f"− {BASELINES[name]}" for name in names),
         "exchanges",
         "kB per peer",
@@ -368,10 +375,13 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
     for line in lines:
         scale, digits = (100.0, 1) if line.metric == "accuracy" else (1.0, 3)
         row = [line.run] if len(runs) > 1 else []
-        row += [format_cell_label(line.axes), str(line.exchanges.count)]
-        row.append(METRIC_LABELS.get(line.metric, line.metric) if line.score else "–")
+        row += [line.label, str(line.exchanges.count)]
+        metric = line.score_name or METRIC_LABELS.get(line.metric, line.metric)
+        row.append(metric if line.score else "–")
         scores = (line.score, line.worst, line.constant)
         row += [value.text(scale, digits) if value else "–" for value in scores]
+        means = map(line.other_scores.get, others)
+        row += [value.text(digits=3) if value else "–" for value in means]
         row += [_format_difference(line.differences.get(name), scale, digits) for name in names]
         row += [f"{line.exchanges.mean:.0f}", f"{line.bytes_sent.mean / 1000:.0f}"]
         row.append(f"{scale * line.target.mean:.{digits}f}" if line.target else "–")
@@ -440,6 +450,9 @@ def to_records(lines: Sequence[ComparedCell]) -> list[ComparisonRecord]:
         )
         if line.notes:
             record["notes"] = list(line.notes)
+        if line.other_scores:
+            others = line.other_scores.items()
+            record["other_scores"] = {name: value.to_record() for name, value in others}
         records.append(record)
     return records
 
@@ -478,7 +491,7 @@ def as_csv(lines: Sequence[ComparedCell]) -> str:
                     [
                         line.run,
                         line.cell,
-                        format_cell_label(line.axes),
+                        line.label,
                         method,
                         score.count,
                         *fields,

@@ -6,7 +6,7 @@ run resume.
 
     DIR/scenario.toml, origin.txt          a copy of the scenario, and the base directory of its
                                            relative paths
-    DIR/cells/CELL/SEED/result.json …      the results of one cell and seed
+    DIR/cells/CELL/SEED/result.json …      the results of one cell and seed, and its weights.npz
     DIR/result.json, metrics.csv, tidy.csv, trace.msgpack, report.html      the combined results
     DIR/figures/*.svg                      the report's charts
 """
@@ -18,7 +18,7 @@ import hashlib
 import io
 import math
 import shlex
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypedDict
 
@@ -37,6 +37,13 @@ METRICS: Final = ("cell", "seed", "at", "peer", "exchanges", "bytes_sent", "scor
 """The columns of metrics.csv. `peer` indexes the list in result.json, `at` is seconds since the
 start, and a missing score is empty.
 """
+
+RESERVED_COLUMNS: Final = (
+    *METRICS, "scenario", "time_s", "is_byzantine", "seconds_to_target", "bytes_to_target",
+)  # fmt: skip
+"""The columns of metrics.csv and tidy.csv. The keys of the user's `score` follow them."""
+
+WEIGHTS_FILE: Final = "weights.npz"
 
 QUARTERS: Final = 4
 """The number of equal time intervals in which exchanges between pairs of peers are counted."""
@@ -226,6 +233,18 @@ class CellResult(msgspec.Struct, frozen=True):
     """The score at which the peers have arrived. Unless the scenario names it, only the combined
     results have one, because it depends on the other cells.
     """
+    title: str = ""
+    """The name of the cell's `[[cell]]` entry and its swept settings, if it has a name."""
+    score_names: tuple[str, ...] = ()
+    """The keys of the dictionary that the user's `score` returns."""
+    named_scores: dict[str, tuple[float | None, ...]] = {}
+    """The values of each of those keys, one for each sample. They are stored in metrics.csv."""
+    weights_file: bytes = b""
+    """The contents of weights.npz, until they are stored."""
+
+    @property
+    def label(self) -> str:
+        return self.title or format_axes(self.axes)
 
     @property
     def is_error(self) -> bool:
@@ -313,6 +332,35 @@ class Results(msgspec.Struct, frozen=True):
     cells: tuple[CellResult, ...]
 
 
+def format_axes(axes: Mapping[str, Any]) -> str:
+    """Format one combination of swept parameter values as a short label, such as "alpha=0.1
+    count=16".
+    """
+    labels = []
+    for key, value in axes.items():
+        if value is None:
+            continue  # Only other cells of a list have this setting.
+        if key == "algorithm.peer":
+            labels.append(str(value).rpartition(":")[2])
+        elif key.startswith("fault"):
+            labels.append(f"{key}={value}")  # Several faults can sweep the same setting.
+        else:
+            labels.append(f"{key.rpartition('.')[2]}={value}")
+    return " ".join(labels) or "–"
+
+
+def list_score_columns(results: Iterable[CellResult]) -> list[str]:
+    """Return the keys of the user's scores that need a column of their own."""
+    names = [name for result in results for name in result.score_names if name != "score"]
+    return list(dict.fromkeys(names))
+
+
+def select_named_scores(result: CellResult, names: Sequence[str], index: int) -> list[float | None]:
+    """Return the values of `names` at the sample `index`, or None where the result lacks one."""
+    columns = result.named_scores
+    return [columns[name][index] if name in columns else None for name in names]
+
+
 def share_targets(
     cells: Sequence[CellResult], identify_data: Callable[[CellResult], object]
 ) -> tuple[CellResult, ...]:
@@ -360,7 +408,13 @@ def store_cell(folder: Path, result: CellResult, trace: bytes) -> None:
     """
     directory = _cell_directory(folder, result.key)
     make_folder(directory)
-    replace_files({directory / name: data for name, data in cell_files(result, trace).items()})
+    files = {WEIGHTS_FILE: result.weights_file} if result.weights_file else {}
+    files |= cell_files(result, trace)
+    replace_files({directory / name: data for name, data in files.items()})
+
+
+def locate_weights(folder: Path, key: tuple[str, int]) -> Path:
+    return _cell_directory(folder, key) / WEIGHTS_FILE
 
 
 def cell_files(result: CellResult, trace: bytes) -> dict[str, bytes]:
@@ -440,15 +494,16 @@ def _list_data_axes(result: CellResult) -> list[Any]:
     return [value for name, value in result.axes.items() if name.startswith(prefixes)]
 
 
-def encode_metrics(results: Iterable[CellResult]) -> bytes:
+def encode_metrics(results: Sequence[CellResult]) -> bytes:
     """Serialize every peer's time series of exchanges, bytes sent and test score as the contents of
     metrics.csv.
     """
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(METRICS)
+    names = list_score_columns(results)
+    writer.writerow([*METRICS, *names])
     for result in results:
-        for at, peer, exchanges, sent, score in result.samples:
+        for index, (at, peer, exchanges, sent, score) in enumerate(result.samples):
             writer.writerow(
                 [
                     result.cell,
@@ -458,6 +513,7 @@ def encode_metrics(results: Iterable[CellResult]) -> bytes:
                     exchanges,
                     sent,
                     "" if score is None else repr(score),
+                    *select_named_scores(result, names, index),
                 ]
             )
     return text.getvalue().encode()
@@ -497,6 +553,10 @@ def _prepare_for_json(result: CellResult) -> CellResult:
     return msgspec.structs.replace(
         result,
         samples=(),
+        named_scores=msgspec.UNSET,
+        weights_file=msgspec.UNSET,
+        title=result.title or msgspec.UNSET,
+        score_names=result.score_names or msgspec.UNSET,
         missed_events=result.missed_events or msgspec.UNSET,
         missed_deadlines=result.missed_deadlines or msgspec.UNSET,
         constant_score=msgspec.UNSET if result.constant_score is None else result.constant_score,
@@ -511,16 +571,32 @@ def _prepare_for_json(result: CellResult) -> CellResult:
 
 def _with_samples(cells: tuple[CellResult, ...], text: str) -> tuple[CellResult, ...]:
     samples: dict[tuple[str, int], list[Sample]] = {cell.key: [] for cell in cells}
+    named: dict[tuple[str, int], list[dict[str, str]]] = {cell.key: [] for cell in cells}
     rows = csv.reader(io.StringIO(text))
-    if tuple(next(rows, ())) != METRICS:
+    names = list_score_columns(cells)
+    if tuple(next(rows, ())) != (*METRICS, *names):
         raise ValueError("metrics.csv has unexpected columns")
-    for cell, seed, at, peer, exchanges, sent, score in rows:
+    for cell, seed, at, peer, exchanges, sent, score, *others in rows:
         if (cell, int(seed)) not in samples:
             raise ValueError("metrics.csv and result.json come from different runs")
         samples[cell, int(seed)].append(
-            (float(at), int(peer), int(exchanges), int(sent), float(score) if score else None)
+            (float(at), int(peer), int(exchanges), int(sent), _parse_score(score))
         )
-    return tuple(msgspec.structs.replace(cell, samples=tuple(samples[cell.key])) for cell in cells)
+        if names:
+            named[cell, int(seed)].append(dict(zip(names, others, strict=True)))
+    loaded = []
+    for result in cells:
+        columns = {
+            name: tuple(_parse_score(row[name]) for row in named[result.key])
+            for name in list_score_columns([result])
+        }
+        own = tuple(samples[result.key])
+        loaded.append(msgspec.structs.replace(result, samples=own, named_scores=columns))
+    return tuple(loaded)
+
+
+def _parse_score(text: str) -> float | None:
+    return float(text) if text else None
 
 
 def serialize_fault(fault: Fault) -> FaultRecord:

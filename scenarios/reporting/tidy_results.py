@@ -12,7 +12,7 @@ from typing import Any
 
 from peer.client.file_replacement import replace_files
 
-from .results import Results
+from .results import Results, list_score_columns, select_named_scores
 from .targets import find_arrival
 
 
@@ -34,21 +34,23 @@ def list_columns(results: Results) -> list[str]:
         "score",
         "seconds_to_target",
         "bytes_to_target",
+        *list_score_columns(results.cells),
     ]
 
 
 def iterate_rows(results: Results) -> Iterator[tuple[Any, ...]]:
     """Yield the rows of the table. The score of a peer without a model is None, and so are the
-    last two columns without a target. Those are infinite if the seed never arrived.
+    time and bytes without a target. Those are infinite if the seed never arrived.
     """
+    names = list_score_columns(results.cells)
     for result in results.cells:
         arrival = find_arrival(result) or (None, None)
         settings = [value for _, value in sorted(result.axes.items())]
         # Tuples can be grouped by, unlike lists.
         settings = [tuple(value) if isinstance(value, list) else value for value in settings]
         # The final measurement replaces a periodic one that was taken at the same time.
-        samples = {(round(at, 6), peer): measured for at, peer, *measured in result.samples}
-        for (at, peer), measured in samples.items():
+        indices = {(round(each[0], 6), each[1]): k for k, each in enumerate(result.samples)}
+        for (at, peer), index in indices.items():
             is_byzantine = result.peers[peer].liar is not None
             yield (
                 results.scenario,
@@ -58,8 +60,9 @@ def iterate_rows(results: Results) -> Iterator[tuple[Any, ...]]:
                 at,
                 peer,
                 is_byzantine,
-                *measured,
+                *result.samples[index][2:],
                 *arrival,
+                *select_named_scores(result, names, index),
             )
 
 

@@ -6,7 +6,9 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
+
+PROGRESS_STEPS: Final = 1000
 
 
 class EventQueue:
@@ -39,6 +41,11 @@ class EventQueue:
             if is_over is not None and is_over():
                 return
         self.now = max(self.now, until)
+
+    def watch(self, until: float, on_progress: Callable[[float], None]) -> None:
+        """Call `on_progress` with the elapsed share of the time `until`, at each thousandth."""
+        for step in range(1, PROGRESS_STEPS):
+            self.at(until * step / PROGRESS_STEPS, on_progress, (step / PROGRESS_STEPS,))
 
     def jump(self, until: float) -> None:
         """Advance the clock without running anything. Callbacks that become due keep their order

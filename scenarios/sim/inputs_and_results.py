@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from peer.learning.encoded_dataset import Rows
 from protocol.cards.tasks import Settings, Task
 from protocol.secagg.cohort import MAX_COHORT_SIZE
+from protocol.tensors import Array
 
 from .peer_measurements import PeerMeasurements
 from .scoring import Scorer
@@ -57,6 +59,7 @@ class NetworkConditions:
     break the connection. `topology` lists the undirected edges, or is None for a complete graph.
     `blocked_dials` lists the (dialler, listener) pairs whose dials a firewall drops.
     `bytes_per_s` limits each link, and `uplink_bytes_per_s` all outgoing links of a peer together.
+    `uplinks_bytes_per_s` gives each peer its own value of the latter.
     """
 
     latency_ms: Latency = field(default_factory=Latency)
@@ -65,6 +68,7 @@ class NetworkConditions:
     topology: tuple[tuple[int, int], ...] | None = None
     blocked_dials: tuple[tuple[int, int], ...] = ()
     uplink_bytes_per_s: float | None = None
+    uplinks_bytes_per_s: tuple[float, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +204,8 @@ class Sample:
     exchanges: int
     bytes_sent: int
     score: float | None
+    named_scores: Mapping[str, float | None] = field(default_factory=dict)
+    """The dictionary that the user's `score` returned, if it returns one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,3 +254,5 @@ class Outcome:
     missed_deadlines: int = 0
     """The number of times that a peer of the user's algorithm gave up waiting for a neighbour."""
     measurements: PeerMeasurements = field(default_factory=PeerMeasurements)
+    weights: Mapping[int, Array] = field(default_factory=dict)
+    """The final flat weights of each peer that has a model, in a run with the user's functions."""

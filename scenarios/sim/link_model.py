@@ -74,7 +74,10 @@ class LinkModel:
         conditions = self._conditions
         start = now
         end = now
-        uplink_bytes_per_s = self._limits.get(source) or conditions.uplink_bytes_per_s
+        uplink_bytes_per_s = conditions.uplink_bytes_per_s
+        if conditions.uplinks_bytes_per_s is not None:
+            uplink_bytes_per_s = conditions.uplinks_bytes_per_s[source]
+        uplink_bytes_per_s = self._limits.get(source) or uplink_bytes_per_s
         if uplink_bytes_per_s is not None and is_queued:
             start = max(now, self._uplink_free_at.get(source, 0.0))
             end = start + size_bytes / uplink_bytes_per_s

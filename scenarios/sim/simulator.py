@@ -208,7 +208,7 @@ class Simulation:
         )
         trainer.scorer = world.scorer
         trainer.variant = world.variant
-        # Otherwise each peer would hash and store the common test set, which grows with the network.
+        # Otherwise each peer would hash and store the whole common test set.
         trainer.fingerprints_test_rows = plan.test is not None or self._has_edits
         host = SimulatedHost(number, make_member_identity(number), config, trainer, plan.cpu)
         if plan.liar is None:
@@ -281,16 +281,10 @@ class Simulation:
         now = self.queue.now
         models = {}
         for host in self.hosts:
-            score, model = self._measure(host)
-            self._samples.append(
-                Sample(
-                    now,
-                    host.number,
-                    self.exchanges[host.number],
-                    self.network.bytes_sent[host.number],
-                    score,
-                )
-            )
+            sent = self.network.bytes_sent[host.number]
+            unscored = Sample(now, host.number, self.exchanges[host.number], sent, None)
+            sample, model = self._add_score(unscored, host)
+            self._samples.append(sample)
             if model is not None:
                 models[host.number] = model
         coverage = measure_coverage(self.hosts, self.task_id, self._contributors)
@@ -301,6 +295,11 @@ class Simulation:
         self._measurements.compare_models(now, models, online)
         if running := [models[peer] for peer in online if peer in models]:
             self._spread.append((now, measure_spread(running)))
+
+    def _add_score(self, sample: Sample, host: SimulatedHost) -> tuple[Sample, Array | None]:
+        """Return a host's sample with its score, and the host's model as a flat vector."""
+        score, model = self._measure(host)
+        return replace(sample, score=score), model
 
     def _measure(self, host: SimulatedHost) -> tuple[float | None, Array | None]:
         """Return the test score of a host's model and the model as a flat vector. Both are None if

@@ -36,9 +36,11 @@ from peer.local_api.api_client import READ_TIMEOUT_S
 from peer.text.errors import ControlError, Exit
 from protocol.model_registry import KINDS
 
+from ..algorithms.graph import CommunicationGraph
 from ..lan import Host, Lan
 from ..reporting.results import HOLDS, is_failure
 from ..sim.inputs_and_results import Fault, Outcome, Sample, Violation, World
+from ..sim.invariants import find_components
 from ..sim.simulator import build_task, make_member_identity
 from ..sim.trace import CONTEXT_EVENTS, TraceEvent
 from ..task_builder import list_initial_sleepers, to_request
@@ -73,24 +75,35 @@ POLL_INTERVAL_S: Final = 0.02
 Step = tuple[float, Callable[[], None]]
 
 
-def run_live(world: World, seed: int, on: Literal["processes", "lan"]) -> Outcome:
+def run_live(
+    world: World,
+    seed: int,
+    on: Literal["processes", "lan"],
+    on_progress: Callable[[float], None] = lambda share: None,
+    create_run: Callable[[World, Path, Sequence[ProcessHost], Lan | None], DaemonRun] | None = None,
+) -> Outcome:
     """Run an experiment on real daemons and return its outcome. Raise `ControlError` if it is
-    unsupported or the daemons fail to start.
+    unsupported or the daemons fail to start. `create_run` replaces the built-in model's run.
     """
-    if reason := find_unsupported_reason(world, on):
-        backend = "sim" if find_unsupported_reason(world, "lan") else "lan"
-        raise ControlError(reason, f"rerun with --on {backend}", Exit.USAGE)
+    check_support(world, on)
     with (
         tempfile.TemporaryDirectory(prefix="chinwag-scenario-") as folder,
         _open_hosts(world, on) as (hosts, lan),
     ):
-        testbed = _Testbed(world, Path(folder), hosts, lan)
+        testbed = (create_run or DaemonRun)(world, Path(folder), hosts, lan)
         try:
             testbed.open()
-            testbed.run()
+            testbed.run(on_progress)
             return testbed.collect_outcome(seed)
         finally:
             testbed.close()
+
+
+def check_support(world: World, on: Literal["processes", "lan"]) -> None:
+    """Raise `ControlError` if the backend cannot run an experiment, and name one that can."""
+    if reason := find_unsupported_reason(world, on):
+        backend = "sim" if find_unsupported_reason(world, "lan") else "lan"
+        raise ControlError(reason, f"rerun with --on {backend}", Exit.USAGE)
 
 
 def find_unsupported_reason(world: World, on: Literal["processes", "lan"]) -> str | None:
@@ -100,12 +113,15 @@ def find_unsupported_reason(world: World, on: Literal["processes", "lan"]) -> st
     where = "on a LAN of namespaces" if on == "lan" else "by real daemons on one loopback interface"
     unsupported = {
         f"{len(world.peers)} peers": len(world.peers) > MAX_DAEMONS,
-        "a topology": world.weather.topology is not None,
+        "a topology": world.weather.topology is not None and on != "lan",
+        "a graph whose first peers are not connected": not _are_first_peers_connected(world),
         "a model of text": KINDS[world.model].has_texts,
         "packet loss": world.weather.loss > 0 and on != "lan",
         "a bandwidth limit": world.weather.bytes_per_s is not None and on != "lan",
         "[network] uplink_bytes_per_s": world.weather.uplink_bytes_per_s is not None,
-        "a slow processor": any(plan.cpu != 1 for plan in world.peers),
+        "[network] uplinks_bytes_per_s": world.weather.uplinks_bytes_per_s is not None,
+        # A training script can be slowed down, but not the daemon's own trainer.
+        "a slow processor": world.card is not None and any(plan.cpu != 1 for plan in world.peers),
         "a Byzantine peer": any(plan.liar for plan in world.peers),
         "a first peer that is late or has no rows": world.peers[0].joins_at > 0
         or world.peers[0].rows is None,
@@ -124,6 +140,20 @@ def find_unsupported_reason(world: World, on: Literal["processes", "lan"]) -> st
     if on == "lan" and (reason := Lan.why_not()):
         return f"Cannot create a virtual LAN: {reason}."
     return None
+
+
+def _list_neighbours(world: World) -> dict[int, list[int]]:
+    graph = CommunicationGraph(len(world.peers), world.weather.topology, is_directed=False)
+    return {k: list(graph.list_targets(k)) for k in range(len(world.peers))}
+
+
+def _are_first_peers_connected(world: World) -> bool:
+    """Return True if the task's card can reach all peers that are present from the start."""
+    if world.weather.topology is None:
+        return True
+    first = {k for k, plan in enumerate(world.peers) if plan.joins_at == 0}
+    neighbours = _list_neighbours(world)
+    return len(find_components({k: sorted(first.intersection(neighbours[k])) for k in first})) <= 1
 
 
 class _Loopback:
@@ -167,10 +197,13 @@ def _open_hosts(
                 host.lossy(100.0 * (1.0 - (1.0 - world.weather.loss) ** 0.5))
             if world.weather.bytes_per_s is not None:
                 host.slow(max(round(world.weather.bytes_per_s * 8 / 1000), 1))
+        if world.weather.topology is not None:
+            for k, neighbours in _list_neighbours(world).items():
+                lan.hosts[k].hear_only(*(lan.hosts[n] for n in (k, *neighbours)))
         yield lan.hosts, lan
 
 
-class _Testbed:
+class DaemonRun:
     """A controller that runs one experiment on real daemons: it starts them, injects the scheduled
     faults and collects metrics.
 
@@ -193,6 +226,8 @@ class _Testbed:
         self.ended = 0.0
         self._first_skipped_s = math.inf
         self.statuses: list[dict[str, Any]] = [{} for _ in self.devices]
+        self._earlier_bytes = [0] * len(self.devices)
+        """The bytes that each daemon had sent before its last start, which resets its counter."""
         self.samples: list[Sample] = []
         is_reported = world.scorer.metric is None and world.variant == "shared"
         self._served = None if is_reported else ServedScores(world)
@@ -223,7 +258,7 @@ class _Testbed:
         for k in first:
             self.devices[k].wait_until_up()
         self.clients = [DeviceControl(device.host, device.home) for device in self.devices]
-        self.task = self.clients[0].post("/tasks", self._build_request())["id"]
+        self.task = self._create_task()
         self.monitor = RunMonitor(
             self.world, self.task, self.devices, self.clients, self._compute_reachability
         )
@@ -235,7 +270,7 @@ class _Testbed:
             list(pool.map(self._accept_at, staying, [self.clients[k] for k in staying]))
         self.began, self.began_at = time.monotonic(), time.time()
 
-    def run(self) -> None:
+    def run(self, on_progress: Callable[[float], None] = lambda share: None) -> None:
         """Execute the scheduled joins and faults and sample the peers until the time or exchange
         limit is reached.
         """
@@ -249,6 +284,7 @@ class _Testbed:
                     self.monitor.record_change(self._now())
                 if now >= next_sample_at:
                     self._sample(now)
+                    on_progress(now / self.world.seconds)
                     next_sample_at = max(next_sample_at + self.world.sample_every_s, now)
                     if self._has_enough_exchanges():
                         break
@@ -277,9 +313,7 @@ class _Testbed:
     def collect_outcome(self, seed: int) -> Outcome:
         """Stop the daemons, check the invariants and return the results of the run."""
         trace = self._build_trace()
-        checked = self.monitor.finish(
-            self.ended, lambda: [list(self._read_log(k)) for k in range(len(self.devices))]
-        )
+        checked = self._finish()
         alone = [status.get("alone") for status in self.statuses]
         if self._served is not None:
             self.samples = [self._served.score(sample) for sample in self.samples]
@@ -321,29 +355,54 @@ class _Testbed:
 
     # Internals
 
+    def _finish(self) -> dict[str, str]:
+        """Stop the daemons, and return the verdicts on the task's invariants."""
+        return self.monitor.finish(
+            self.ended, lambda: [list(self._read_log(k)) for k in range(len(self.devices))]
+        )
+
+    @property
+    def _is_secure(self) -> bool:
+        return self.world.card is not None and self.world.card.has_private_sums
+
     def _provision(self) -> None:
         now = time.time()
         founder = founded(now)
-        test = self.folder / "test.csv"
-        _write_csv(test, self.world.test, self.world.classes)
         for k, (device, plan) in enumerate(zip(self.devices, self.world.peers, strict=True)):
             device.home.mkdir(parents=True)
-            tasks = {}
-            if plan.rows is not None:
-                _write_csv(self._csv(k), plan.rows, self.world.classes)
-                own_test = test if plan.test is None else self.folder / f"test-{k}.csv"
-                if plan.test is not None:
-                    _write_csv(own_test, plan.test, self.world.classes)
-                tasks = {TASK: TaskTable(source=str(self._csv(k)), test=str(own_test), holdout=0.0)}
+            tasks = self._provide_rows(k)
             table = PeerTable(
                 name=plan.name,
                 port=0,
                 interfaces=(LOOPBACK,) if self.lan is None else "auto",
+                # In an open task, the graph says who gossips with whom, as in the simulator.
+                forward=self.world.weather.topology is None or self._is_secure,
                 period_s=self.world.period_s,
                 lost_after_s=self.world.lost_after_s,
             )
             save_config(Home(device.home), Config(peer=table, tasks=tasks))
             save_identity(Home(device.home), founder if k == 0 else admitted(founder, now))
+
+    def _provide_rows(self, k: int) -> dict[str, TaskTable]:
+        """Write the files of device `k`, and return the entries of its settings that name them."""
+        plan = self.world.peers[k]
+        if plan.rows is None:
+            return {}
+        _write_csv(self._csv(k), plan.rows, self.world.classes)
+        test = self.folder / ("test.csv" if plan.test is None else f"test-{k}.csv")
+        if not test.exists():
+            _write_csv(test, plan.test or self.world.test, self.world.classes)
+        return {TASK: TaskTable(source=str(self._csv(k)), test=str(test), holdout=0.0)}
+
+    def _replace_rows(self, k: int, rows: Rows) -> None:
+        _write_csv(self._csv(k), rows, self.world.classes)
+        self.monitor.record_rows(k, rows)
+        if self._served is not None:
+            self._served.record_rows(k, rows)
+
+    def _create_task(self) -> str:
+        task_id: str = self.clients[0].post("/tasks", self._build_request())["id"]
+        return task_id
 
     def _build_request(self) -> dict[str, Any]:
         """Return the request for the simulator's task, with the ids of the daemons and the columns
@@ -398,10 +457,13 @@ class _Testbed:
         if k in self._never_woken:
             return
         if self.world.peers[k].rows is not None:
-            accept_literally(client.post, self.task, {"use": "shared"}, READ_TIMEOUT_S)
+            self._contribute(k, client)
         self._joined.add(k)
         if self.world.peers[k].joins_at > 0 or k in list_initial_sleepers(self.world):
             self._join_times.setdefault(k, round(self._now(), 3))
+
+    def _contribute(self, k: int, client: DeviceControl) -> None:
+        accept_literally(client.post, self.task, {"use": "shared"}, READ_TIMEOUT_S)
 
     def _start(self, k: int) -> None:
         self._expected_up.add(k)
@@ -412,14 +474,16 @@ class _Testbed:
         self._expected_up.discard(k)
         if self.devices[k].is_up:
             stop(self.devices[k])
+            self._earlier_bytes[k] += self.statuses[k].pop("bytes_sent", 0)
 
     def _compute_reachability(self) -> dict[int, list[int]]:
         up = [k for k, device in enumerate(self.devices) if device.is_up]
+        neighbours = _list_neighbours(self.world)
         return {
             k: [
                 n
-                for n in up
-                if n != k and not any((k in group) != (n in group) for group in self._isolated)
+                for n in neighbours[k]
+                if n in up and not any((k in group) != (n in group) for group in self._isolated)
             ]
             for k in up
         }
@@ -438,9 +502,13 @@ class _Testbed:
                     (task for task in tasks if task["id"] == self.task), self.statuses[k]
                 )
         if self.lan is None:
-            sent = [status.get("bytes_sent", 0) for status in self.statuses]
+            counters = zip(self._earlier_bytes, self.statuses, strict=True)
+            sent = [earlier + status.get("bytes_sent", 0) for earlier, status in counters]
         else:
             sent = self.lan.bytes_sent()
+        self._measure_models(now, sent)
+
+    def _measure_models(self, now: float, sent: Sequence[int]) -> None:
         for k, status in enumerate(self.statuses):
             sample = Sample(
                 round(now, 3), k, status.get("exchanges", 0), sent[k], status.get("now")
@@ -516,11 +584,7 @@ class _Testbed:
                     rows = self.world.peers[k].rows
                     assert rows is not None
                     row_count = round(len(rows) * (0.5 if fault.value is None else fault.value))
-                    changed = fault.rows or rows.take(np.arange(row_count))
-                    _write_csv(self._csv(k), changed, self.world.classes)
-                    self.monitor.record_rows(k, changed)
-                    if self._served is not None:
-                        self._served.record_rows(k, changed)
+                    self._replace_rows(k, fault.rows or rows.take(np.arange(row_count)))
                 case "approve" if (
                     self.devices[k].is_up and self.clients[k].get("/approvals")["approvals"]
                 ):

@@ -1,5 +1,5 @@
-"""Tests that a scenario's partitions and packet loss are applied to real traffic on a virtual
-LAN.
+"""Tests that a scenario's graph, partitions and packet loss are applied to real traffic on a
+virtual LAN.
 """
 
 from __future__ import annotations
@@ -8,7 +8,10 @@ from collections.abc import Callable
 
 import pytest
 
+from chinwag import Scenario
+from scenarios.bundled.algorithms import softmax_model
 from scenarios.lan import Lan
+from scenarios.reporting.results import unpack_trace
 from scenarios.scenario import build_world, expand_cells, parse
 from scenarios.sim.invariants import GOSSIP_INVARIANTS
 from scenarios.testbed.invariants import UNOBSERVABLE_VERDICTS
@@ -88,3 +91,47 @@ def test_no_exchange_crosses_a_fault_at_the_start(
     exchanging = {event["peer"] for event in found.trace if event["kind"] == "exchange.committed"}
     assert exchanging == {1, 2}
     assert found.violations == ()
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("has_own_model", [True, False])
+def test_open_task_connects_only_the_edges_of_its_graph(needs, has_own_model, tmp_path):
+    needs(Lan.why_not())
+    path = [(0, 1), (1, 2), (2, 3)]
+    tables = {"stop": {"seconds": 15}}
+    if has_own_model:
+        model = {name: getattr(softmax_model, name) for name in ("build", "train", "score")}
+        tables = {"model": model, "algorithm": {"rounds": 15}, "stop": {"seconds": 200}}
+    run = Scenario(
+        seeds=[1], baselines=[], data={"source": "wine"}, peers={"topology": path}, **tables
+    ).run(tmp_path, on="lan")
+    run.assert_passed()
+    assert list_connections(tmp_path) == set(path)
+    assert min(run.results.cells[0].scores) > 0.85
+
+
+@pytest.mark.timeout(300)
+def test_secure_task_is_forwarded_along_the_edges(needs, tmp_path):
+    needs(Lan.why_not())
+    run = Scenario(
+        seeds=[1],
+        data={"source": "wine"},
+        peers={"topology": [(0, 1), (1, 2)]},
+        protocol={"privacy": "sums"},
+        stop={"seconds": 200, "exchanges": 1, "sample_every_s": 3},
+    ).run(tmp_path, on="lan")
+    run.assert_passed()
+    assert list_connections(tmp_path) == {(0, 1), (0, 2), (1, 2)}
+
+
+def list_connections(folder):
+    """Return the pairs of daemons that were ever connected, directly or through another."""
+    events = unpack_trace((folder / "cells/all/1/trace.msgpack").read_bytes())
+    numbers = {
+        each["facts"]["peer"][:8]: each["peer"] for each in events if each["kind"] == "peer.started"
+    }
+    return {
+        tuple(sorted((each["peer"], numbers[each["facts"]["peer"][:8]])))
+        for each in events
+        if each["kind"] == "peer.connected"
+    }

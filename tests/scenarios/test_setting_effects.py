@@ -74,6 +74,7 @@ CHANGES = {
         "late_at_s": 0.7,
         "slow": 0.5,
         "slow_cpu": 0.5,
+        "speeds": [1, 0.5, 0.2, 1],
         "relays": 0.25,
         "view": 16,
     },
@@ -83,6 +84,7 @@ CHANGES = {
         "latency_across": 1.0,
         "bytes_per_s": 5000,
         "uplink_bytes_per_s": 5000,
+        "uplinks_bytes_per_s": [5000, 9000, 5000, 9000],
         "loss": 0.2,
     },
     "churn": {

@@ -7,7 +7,7 @@ import pytest
 
 from peer.drafting.task_request import NewTask
 from scenarios.scenario import build_world, expand_cells, parse
-from scenarios.testbed.runner import _Loopback, _Testbed
+from scenarios.testbed.runner import DaemonRun, _Loopback
 
 
 def build(protocol="", count=3):
@@ -34,7 +34,7 @@ def test_open_task_stores_statistics_up_to_64_peers():
 )
 def test_daemons_receive_the_simulated_task(protocol, tmp_path):
     world = build(protocol)
-    testbed = _Testbed(world, tmp_path, [_Loopback(plan.name) for plan in world.peers], None)
+    testbed = DaemonRun(world, tmp_path, [_Loopback(plan.name) for plan in world.peers], None)
     testbed._provision()
     simulated = world.card
     real = msgspec.convert(testbed._build_request(), NewTask).build_card(

@@ -5,7 +5,7 @@ import pytest
 
 from chinwag import Scenario
 from scenarios.algorithms.simulation import AlgorithmSimulation
-from scenarios.experiments.custom_experiments import build_training
+from scenarios.experiments.local_training import build_training
 from scenarios.experiments.user_code import load_functions
 from scenarios.scenario import build_world, expand_cells, partition_dataset
 

@@ -34,6 +34,7 @@ def test_size_determines_bytes_and_transfer_time(run_quadratic):
         network={"bytes_per_s": 4000, "latency_ms": 50, "latency_spread": 0},
         stop={"seconds": 10},
     )
+    # The tenth message has not left when the run ends.
     assert run.collect("bytes_sent").tolist() == [9_000, 0]
     assert np.diff(arrivals) == pytest.approx(0.3)
 

@@ -15,7 +15,7 @@ from scenarios import runner
 from scenarios.reporting.missed_events import find_missed_events
 from scenarios.scenario import build_world, expand_cells
 from scenarios.settings import FAULT_VALUE_BOUNDS, ScheduledFault
-from scenarios.testbed.runner import _Testbed
+from scenarios.testbed.runner import DaemonRun
 
 KINDS = get_args(get_type_hints(ScheduledFault)["kind"])
 
@@ -111,7 +111,7 @@ def test_fault_that_happened_is_not_reported(fault):
 def test_step_that_a_busy_testbed_skipped_is_missed(tmp_path, monkeypatch):
     [cell] = expand_cells(define(fault=[CRASH | {"at_s": 2}], stop={"seconds": 3})._scenario)
     world = build_world(cell, 1)
-    testbed = _Testbed(world, tmp_path, [Mock()] * 4, None)
+    testbed = DaemonRun(world, tmp_path, [Mock()] * 4, None)
     testbed.monitor = Mock(**{"finish.return_value": {}})
     testbed.clients = [Mock()] * 4
     monkeypatch.setattr(testbed, "_now", iter([0.5, 4.0, 4.0]).__next__)

@@ -15,7 +15,7 @@ from scenarios.scenario import build_world, expand_cells, parse
 from scenarios.sim.inputs_and_results import Fault
 from scenarios.sim.invariants import GOSSIP_INVARIANTS
 from scenarios.testbed.invariants import UNOBSERVABLE_VERDICTS
-from scenarios.testbed.runner import _Testbed, find_unsupported_reason, run_live
+from scenarios.testbed.runner import DaemonRun, find_unsupported_reason, run_live
 
 THREE = """
 [scenario]
@@ -52,7 +52,7 @@ def has_settled_after_restart(testbed):
 @pytest.mark.slow
 def test_loopback_daemons_reach_pooled_model(tmp_path: Path, monkeypatch) -> None:
     # A busy machine can need longer than any fixed time to restart a daemon and score its model.
-    monkeypatch.setattr(_Testbed, "_has_enough_exchanges", has_settled_after_restart)
+    monkeypatch.setattr(DaemonRun, "_has_enough_exchanges", has_settled_after_restart)
     found = runner.run(parse(THREE, "three"), tmp_path, on="processes")
     [cell] = found.cells
     assert found.on == cell.on == "processes"
@@ -81,7 +81,7 @@ def test_loopback_daemons_reach_pooled_model(tmp_path: Path, monkeypatch) -> Non
 
 @pytest.mark.slow
 def test_daemons_are_scored_by_the_chosen_metric_and_variant(tmp_path, monkeypatch):
-    monkeypatch.setattr(_Testbed, "_has_enough_exchanges", has_settled_after_restart)
+    monkeypatch.setattr(DaemonRun, "_has_enough_exchanges", has_settled_after_restart)
     text = THREE.replace("seeds = [1]", 'seeds = [1]\nmetric = "log_loss"')
     scenario = parse(text + '[protocol]\nuse = "personalized"\n', "three")
     [real] = runner.run(scenario, tmp_path / "real", on="processes").cells
@@ -119,7 +119,7 @@ def test_simulator_only_features_are_rejected(more: str, what: str) -> None:
 
 def test_ending_a_partition_keeps_other_faults(tmp_path):
     lan = Mock(hosts=[Mock(), Mock(), Mock()])
-    testbed = _Testbed(
+    testbed = DaemonRun(
         build_world(expand_cells(parse(THREE, "three"))[0], 1), tmp_path, lan.hosts, lan
     )
     first, second = Fault(1, "partition", (0,)), Fault(2, "partition", (1,))
@@ -133,7 +133,7 @@ def test_ending_a_partition_keeps_other_faults(tmp_path):
 def test_faults_at_the_start_begin_before_two_devices_take_part(tmp_path, monkeypatch):
     faults = (Fault(0, "crash", (1,)), Fault(0, "partition", (0,), 5), Fault(1, "cut", (2,)))
     world = replace(build_world(expand_cells(parse(THREE, "three"))[0], 1), faults=faults)
-    testbed = _Testbed(world, tmp_path, [Mock()] * 3, Mock())
+    testbed = DaemonRun(world, tmp_path, [Mock()] * 3, Mock())
     testbed.devices = [Mock()] * 3
     steps = []
     monkeypatch.setattr("scenarios.testbed.runner.DeviceControl", MagicMock())
