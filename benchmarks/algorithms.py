@@ -2,6 +2,7 @@
 
 python -m benchmarks.algorithms papers    repeat four published comparisons on the digits
 python -m benchmarks.algorithms scale     time gossip learning with 100 and 5,000 peers
+python -m benchmarks.algorithms protocol  time Chinwag's own gossip with 50 and 1,000 peers
 """
 
 from __future__ import annotations
@@ -19,9 +20,10 @@ import numpy as np
 from chinwag import Scenario
 from scenarios.algorithms.simulation import AlgorithmSimulation
 from scenarios.bundled.algorithms import softmax_model
-from scenarios.experiments.custom_experiments import build_training
+from scenarios.experiments.local_training import build_training
 from scenarios.experiments.user_code import load_functions
 from scenarios.reporting.result_comparison import estimate
+from scenarios.runner import run_cell
 from scenarios.scenario import BUILTIN_DIRECTORY, build_world, expand_cells, partition_dataset
 from scenarios.sim.inputs_and_results import Outcome
 
@@ -175,5 +177,27 @@ def measure_scale() -> None:
         )
 
 
+def measure_protocol() -> None:
+    """Print the cost of the full protocol on the same rows, including each peer's start."""
+    for n_peers, seconds in ((50, 10), (1000, 3)):
+        scenario = Scenario(
+            baselines=[],
+            data={"source": "synthetic", "rows": 8000},
+            peers={"count": n_peers, "topology": "regular", "degree": 4},
+            protocol={"model": "logistic"},
+            stop={"seconds": seconds},
+        )
+        started = time.process_time()
+        result, _ = run_cell(expand_cells(scenario._scenario)[0], 1)
+        cpu_s = time.process_time() - started
+        # Both partners count an exchange.
+        n_exchanges = sum(peer.exchanges for peer in result.peers) / 2
+        print(
+            f"{n_peers} peers, {seconds} virtual s: {n_exchanges:,.0f} exchanges in {cpu_s:.0f} "
+            f"CPU s, {1000 * cpu_s / n_exchanges:.1f} ms each",
+            flush=True,
+        )
+
+
 if __name__ == "__main__":
-    {"papers": repeat_papers, "scale": measure_scale}[sys.argv[1]]()
+    {"papers": repeat_papers, "scale": measure_scale, "protocol": measure_protocol}[sys.argv[1]]()

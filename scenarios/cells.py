@@ -156,9 +156,11 @@ class Cell:
     def identify_data(self) -> object:
         """Return a value that is equal for cells with the same pooled rows and test rows."""
         data = self.data.omit_partition()
-        if data.partition == "iid":
+        if data.partition == "iid" and self.upkeep.days is None:
             return data
-        return data, self.peers.count, self.protocol.horizon
+        # These experiments generate or divide their test rows by peer.
+        late_share = self.peers.late if data.late_rows else 0.0
+        return data, self.peers.count, late_share, self.protocol.horizon, self.upkeep
 
     def is_subject_to(self, expectation: Expectation) -> bool:
         """Return True if the cell has the settings to which an expectation is restricted."""

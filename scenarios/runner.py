@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import tomllib
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
@@ -36,6 +36,7 @@ from .reporting.expectations import add_target_verdicts, add_verdicts, judge_ove
 from .reporting.result_comparison import group_by_cell
 from .reporting.results import QUARTERS, CellResult, PeerScore, Results
 from .scenario import Cell, ScenarioError, ScenarioFile, build_world, expand_cells, parse
+from .sim.event_queue import ProgressCallback
 from .sim.trace import TraceEvent
 
 if TYPE_CHECKING:
@@ -185,9 +186,9 @@ def _build_checked_world(cell: Cell, seed: int, on: RunBackend) -> World:
     if on != "sim" and world.model == FORECAST_MODEL:
         raise ScenarioError("Forecast scenarios run only in the simulator.", "omit --on")
     if cell.has_user_code:
-        from .experiments.custom_experiments import check_graph
+        from .experiments.custom_experiments import check_roster
 
-        check_graph(cell, world)
+        check_roster(cell, world)
     if on != "sim":
         from .testbed.runner import check_support
 
@@ -280,7 +281,7 @@ def _run_any_kind(
     seed: int,
     on: RunBackend,
     cache: BaselineCache,
-    on_progress: Callable[[float], None],
+    on_progress: ProgressCallback,
 ) -> tuple[CellResult, list[TraceEvent], PeerMeasurements | None]:
     from .baselines.built_in import compute_baselines, score_constant_answer
     from .reporting.missed_events import add_missed_events
@@ -440,14 +441,12 @@ def _name_metric(cell: Cell, world: World) -> str:
     return "accuracy" if world.classes else "r2"
 
 
-def _run_world(
-    world: World, seed: int, on: RunBackend, on_progress: Callable[[float], None]
-) -> Outcome:
+def _run_world(world: World, seed: int, on: RunBackend, on_progress: ProgressCallback) -> Outcome:
     if on == "sim":
         from .sim.simulator import Simulation
 
         simulation = Simulation(world, seed)
-        simulation.queue.watch(world.seconds, on_progress)
+        simulation.queue.on_progress = on_progress
         return simulation.run()
     from .testbed.runner import run_live
 

@@ -67,14 +67,14 @@ class PeerScript:
 
 
 def _relay_tasks(tasks: SimpleQueue[str]) -> None:
-    for line in sys.stdin:
-        tasks.put(line.strip())
+    # Python aborts at its exit if a thread is reading from `sys.stdin` itself.
+    with open(sys.stdin.fileno(), encoding="ascii", closefd=False) as lines:
+        for line in lines:
+            tasks.put(line.strip())
     os._exit(0)
 
 
 def _run_script(folder: Path, peer: int) -> None:
-    tasks: SimpleQueue[str] = SimpleQueue()
-    threading.Thread(target=_relay_tasks, args=(tasks,), daemon=True).start()
     job: ScriptJob = read_input(folder.parent / script_jobs.JOB_FILE)
     try:
         with load_functions(job.cell, job.seed) as functions:
@@ -85,13 +85,14 @@ def _run_script(folder: Path, peer: int) -> None:
             spare.train(spare.initial, {peer: read_input(folder / script_jobs.ROWS_FILE)}, 1)
             del spare
             script = PeerScript(job, folder, peer, create())
+            tasks: SimpleQueue[str] = SimpleQueue()
+            threading.Thread(target=_relay_tasks, args=(tasks,), daemon=True).start()
             (folder / script_jobs.READY_FILE).touch()
             while True:
                 script.take_part(tasks.get())
     except (FloatingPointError, ScenarioError) as error:
         (folder / script_jobs.FAILURE_FILE).write_text(str(error), "utf-8")
-        # A normal exit would abort, because the other thread holds the lock of standard input.
-        os._exit(script_jobs.DIVERGED_EXIT if isinstance(error, FloatingPointError) else 1)
+        sys.exit(script_jobs.DIVERGED_EXIT if isinstance(error, FloatingPointError) else 1)
 
 
 if __name__ == "__main__":

@@ -22,6 +22,8 @@ import msgspec
 
 from peer.home.file_locks import acquire_file_lock
 
+from ..sim.event_queue import ProgressCallback
+
 LOCK_TIMEOUT_S: Final = 2_000_000.0
 """The wait for another worker's baseline. It is close to the longest that SQLite allows."""
 
@@ -67,23 +69,31 @@ class BaselineCache:
         Path(marker).rename(Path(marker).with_suffix(".seconds"))
 
     @contextmanager
-    def track(self, cost: float) -> Iterator[Callable[[float], None]]:
-        """Yield a function that publishes the finished share of a run with this estimated cost."""
+    def track(self, cost: float) -> Iterator[ProgressCallback]:
+        """Yield a function that publishes the progress of a run with this estimated cost."""
         if self.folder is None or not self.folder.is_dir():
-            yield lambda share: None
+            yield lambda share, state: None
             return
-        with open(self.folder / f"{os.getpid()}-{threading.get_ident()}.progress", "wb", 0) as file:
+        path = self.folder / f"{os.getpid()}-{threading.get_ident()}.progress"
+        with open(path, "wb", buffering=0) as file:
 
-            def publish(share: float) -> None:
+            def publish(share: float, state: str) -> None:
+                # The record has a fixed size, so that a reader never finds an empty file.
                 file.seek(0)
-                file.write(b"%24.6f" % (share * cost))
+                file.write(f"{share * cost:24.6f} {state:64}".encode())
 
             yield publish
-            publish(0.0)  # The display now counts the run as finished.
+            publish(0.0, "")  # The display now counts the run as finished.
 
-    def sum_progress(self) -> float:
-        """Return the finished part of the cost of the runs that are under way."""
-        return sum(float(path.read_bytes() or 0) for path in self._list_files("*.progress"))
+    def read_progress(self) -> tuple[float, str]:
+        """Return the finished cost of the runs that are under way, and the state of one."""
+        total = 0.0
+        states = [""]
+        for path in self._list_files("*.progress"):
+            cost, _, state = path.read_text().strip().partition(" ")
+            total += float(cost or 0)
+            states.append(state)
+        return total, max(states)
 
     def list_running(self) -> list[str]:
         """Return the names of the baselines that are being computed."""

@@ -6,7 +6,7 @@ round protocol that `chinwag.participate` would use, either simulated or on real
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -29,6 +29,7 @@ from ..datasets import Dataset
 from ..reporting.final_weights import encode_weights
 from ..scenario import partition_dataset
 from ..sim.custom_models import CustomSimulation, Script
+from ..sim.event_queue import ProgressCallback
 from ..sim.host import SimulatedHost
 from ..sim.inputs_and_results import Outcome, Sample, World
 from ..testbed.runner import run_live
@@ -45,7 +46,7 @@ def run_experiment(
     seed: int,
     on: RunBackend,
     cache: BaselineCache,
-    on_progress: Callable[[float], None],
+    on_progress: ProgressCallback,
 ) -> tuple[Outcome, Baselines, bytes]:
     """Run a cell that names the user's functions, and compute its baselines. The last value is the
     file of final weights, or empty. Raise `ScenarioError` if a function fails.
@@ -57,7 +58,7 @@ def run_experiment(
         training = create_training()
         if on == "sim":
             simulation = _create_simulation(cell, world, seed, dataset, training, functions)
-            simulation.queue.watch(world.seconds, on_progress)
+            simulation.queue.on_progress = on_progress
             outcome = simulation.run()
         else:
             # A mistake in `score` would otherwise appear only after the run.
@@ -96,14 +97,11 @@ def _list_model_parameters(cell: Cell, functions: Mapping[str, UserFunction]) ->
     return {name: value for name, value in cell.parameters.items() if name in names}
 
 
-def check_graph(cell: Cell, world: World) -> None:
-    """Raise `ScenarioError` if secure aggregation needs connections that the graph lacks."""
-    n_peers = len(world.peers)
-    edges = world.weather.topology
-    is_complete = edges is None or len(edges) == n_peers * (n_peers - 1) // 2
-    if cell.protocol.privacy == "sums" and (not is_complete or n_peers > MAX_ROSTER):
+def check_roster(cell: Cell, world: World) -> None:
+    """Raise `ScenarioError` if there are more peers than a secure round can have."""
+    if cell.protocol.privacy == "sums" and len(world.peers) > MAX_ROSTER:
         raise ScenarioError(
-            f'Secure aggregation of your own model needs topology = "full" and at most {MAX_ROSTER} peers.'
+            f"Secure aggregation of your own model takes at most {MAX_ROSTER} peers."
         )
 
 
@@ -138,6 +136,7 @@ class Experiment(CustomSimulation):
         training: LocalTraining,
     ) -> None:
         self._training = training
+        self._privacy = cell.protocol.privacy
         self._finished: set[int] = set()
         self._diverged: set[int] = set()
         self._scorer = PeerScorer(training)
@@ -173,6 +172,10 @@ class Experiment(CustomSimulation):
         )
 
     # Hooks of the simulation
+
+    @property
+    def _is_secure(self) -> bool:
+        return self._privacy == "sums"
 
     def _has_initial_weights(self, host: SimulatedHost) -> bool:
         return True

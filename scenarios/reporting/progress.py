@@ -96,10 +96,9 @@ class Progress:
 
     def show_running_cells(self) -> None:
         """Advance the display within the cells that are running, since one can take hours."""
-        under_way = self._cache.sum_progress()
-        if under_way != self._under_way:
-            self._under_way = under_way
-            self._show("running")
+        self._under_way, state = self._cache.read_progress()
+        if state and not self._cache.list_running():
+            self._show(state)
 
     def advise_on_baselines(self) -> None:
         """Suggest the setting `baselines` if they have taken most of the time."""
@@ -122,7 +121,7 @@ class Progress:
         finished.
         """
         self._done += cost
-        self._under_way = self._cache.sum_progress()
+        self._under_way, _ = self._cache.read_progress()
         self._show(label)
 
     @property

@@ -54,9 +54,9 @@ def find_arrival(result: CellResult, peers: Iterable[int] | None = None) -> Arri
     for at, simultaneous in groupby(samples, _get_time):
         latest |= {sample[1]: sample for sample in simultaneous}
         score = fmean(result.fill(each[4]) for each in latest.values())
-        # The 0 of a peer without a model would meet a negative target.
-        lacks_models = all(each[4] is None for each in latest.values())
-        if lacks_models or not meets_target(result, score, target):
+        # The 0 of a peer without a model must not lift the mean to a negative target.
+        is_inflated = target < 0 and any(each[4] is None for each in latest.values())
+        if is_inflated or not meets_target(result, score, target):
             arrival = NEVER
         elif arrival is NEVER:
             arrival = Arrival(at, fmean(each[3] for each in latest.values()))

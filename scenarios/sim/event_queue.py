@@ -8,7 +8,11 @@ import heapq
 from collections.abc import Callable
 from typing import Any, Final
 
-PROGRESS_STEPS: Final = 1000
+ProgressCallback = Callable[[float, str], None]
+"""A function that takes the finished share of a run, and a description of its state."""
+
+EVENTS_PER_REPORT: Final = 64
+"""Progress is reported by events, because a large network spends minutes on one virtual second."""
 
 
 class EventQueue:
@@ -18,6 +22,7 @@ class EventQueue:
 
     def __init__(self) -> None:
         self.now = 0.0
+        self.on_progress: ProgressCallback | None = None
         self._order = 0
         self._heap: list[tuple[float, int, Callable[..., Any], tuple[Any, ...]]] = []
 
@@ -35,17 +40,17 @@ class EventQueue:
         True.
         """
         heap = self._heap
+        n_events = 0
         while heap and heap[0][0] <= until:
             self.now, _, call, arguments = heapq.heappop(heap)
             call(*arguments)
+            n_events += 1
+            if self.on_progress is not None and n_events % EVENTS_PER_REPORT == 0:
+                state = f"{self.now:.2f} virtual s, {n_events:,} events"
+                self.on_progress(self.now / until, state)
             if is_over is not None and is_over():
                 return
         self.now = max(self.now, until)
-
-    def watch(self, until: float, on_progress: Callable[[float], None]) -> None:
-        """Call `on_progress` with the elapsed share of the time `until`, at each thousandth."""
-        for step in range(1, PROGRESS_STEPS):
-            self.at(until * step / PROGRESS_STEPS, on_progress, (step / PROGRESS_STEPS,))
 
     def jump(self, until: float) -> None:
         """Advance the clock without running anything. Callbacks that become due keep their order

@@ -190,11 +190,15 @@ class Simulation:
 
     # Internals
 
+    @property
+    def _is_secure(self) -> bool:
+        return self.task.has_private_sums
+
     def _create_host(self, number: int, plan: PeerPlan) -> SimulatedHost:
         world = self.world
         view = choose_view(world, is_secure=self.task.has_private_sums)
         # In an open task, the graph says who gossips with whom, and no other pair needs a link.
-        searches_routes = world.weather.topology is None or self.task.has_private_sums
+        searches_routes = world.weather.topology is None or self._is_secure
         config = NodeConfig(
             plan.name,
             period_s=world.period_s,

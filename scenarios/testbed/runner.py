@@ -39,6 +39,7 @@ from protocol.model_registry import KINDS
 from ..algorithms.graph import CommunicationGraph
 from ..lan import Host, Lan
 from ..reporting.results import HOLDS, is_failure
+from ..sim.event_queue import ProgressCallback
 from ..sim.inputs_and_results import Fault, Outcome, Sample, Violation, World
 from ..sim.invariants import find_components
 from ..sim.simulator import build_task, make_member_identity
@@ -79,7 +80,7 @@ def run_live(
     world: World,
     seed: int,
     on: Literal["processes", "lan"],
-    on_progress: Callable[[float], None] = lambda share: None,
+    on_progress: ProgressCallback = lambda share, state: None,
     create_run: Callable[[World, Path, Sequence[ProcessHost], Lan | None], DaemonRun] | None = None,
 ) -> Outcome:
     """Run an experiment on real daemons and return its outcome. Raise `ControlError` if it is
@@ -270,7 +271,7 @@ class DaemonRun:
             list(pool.map(self._accept_at, staying, [self.clients[k] for k in staying]))
         self.began, self.began_at = time.monotonic(), time.time()
 
-    def run(self, on_progress: Callable[[float], None] = lambda share: None) -> None:
+    def run(self, on_progress: ProgressCallback = lambda share, state: None) -> None:
         """Execute the scheduled joins and faults and sample the peers until the time or exchange
         limit is reached.
         """
@@ -284,7 +285,7 @@ class DaemonRun:
                     self.monitor.record_change(self._now())
                 if now >= next_sample_at:
                     self._sample(now)
-                    on_progress(now / self.world.seconds)
+                    on_progress(now / self.world.seconds, f"{now:.0f} s on real daemons")
                     next_sample_at = max(next_sample_at + self.world.sample_every_s, now)
                     if self._has_enough_exchanges():
                         break

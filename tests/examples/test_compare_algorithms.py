@@ -43,17 +43,21 @@ def test_dpsgd_equals_numpy_with_the_mixing_matrix(topology, offsets, tmp_path):
             )
         TUTORIAL["train"](model, X, y, 0.2, 3)
 
-    def merge(own, received, previous):
-        initial.setdefault(own.peer, previous)
-        final[own.peer] = TUTORIAL["metropolis"](own, received)
-        return final[own.peer]
+    class Recorder(TUTORIAL["DPSGD"]):
+        def start(self):
+            initial[self.number] = self.weights.copy()
+
+        def merge(self, messages):
+            super().merge(messages)
+            final[self.number] = self.weights
 
     Scenario(
         seeds=[0],
+        baselines=[],
         data={"partition": "dirichlet"},
         peers={"count": 16, "topology": topology},
         model={"build": TUTORIAL["build"], "train": train},
-        algorithm={"merge": merge, "rounds": 10},
+        algorithm={"peer": Recorder, "rounds": 10},
     ).run(tmp_path)
 
     mixing = nx.to_numpy_array(nx.circulant_graph(16, offsets)) + np.eye(16)
@@ -69,14 +73,6 @@ def test_dpsgd_equals_numpy_with_the_mixing_matrix(topology, offsets, tmp_path):
     assert error < 1e-5
 
 
-def test_epidemic_learning_sends_each_model_to_two_peers():
-    senders = []
-    for peer in range(16):
-        others = [other for other in range(16) if other != peer]
-        senders += TUTORIAL["epidemic"](peer, others, 16, np.random.default_rng(1))
-    assert np.bincount(senders).tolist() == [2] * 16
-
-
 def test_tutorial_ends_in_a_plot(tmp_path, monkeypatch):
     text = SCRIPT.read_text()
     assert len(text.splitlines()) <= 60
@@ -84,8 +80,10 @@ def test_tutorial_ends_in_a_plot(tmp_path, monkeypatch):
     Path("short.py").write_text(
         text.replace("range(5)", "range(2)").replace('"seconds": 40', '"seconds": 4')
     )
-    runpy.run_path("short.py", run_name="__main__")
-    assert Path("compare-algorithms.png").read_bytes().startswith(b"\x89PNG")
+    run = runpy.run_path("short.py", run_name="__main__")["run"]
+    ring, exponential, epidemic = [record["bytes_sent"]["mean"] for record in run.records()]
+    assert (epidemic, exponential) == (ring, 3.5 * ring)
+    assert "Epidemic Learning" in (run.folder / "figures/all-score-over-bytes.svg").read_text()
 
 
 def test_module_with_dropout_and_buffers_is_reproducible(tmp_path):

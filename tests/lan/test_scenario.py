@@ -98,10 +98,10 @@ def test_no_exchange_crosses_a_fault_at_the_start(
 def test_open_task_connects_only_the_edges_of_its_graph(needs, has_own_model, tmp_path):
     needs(Lan.why_not())
     path = [(0, 1), (1, 2), (2, 3)]
-    tables = {"stop": {"seconds": 15}}
+    tables = {"stop": {"seconds": 200, "exchanges": 30}}
     if has_own_model:
         model = {name: getattr(softmax_model, name) for name in ("build", "train", "score")}
-        tables = {"model": model, "algorithm": {"rounds": 15}, "stop": {"seconds": 200}}
+        tables = {"model": model, "algorithm": {"rounds": 10}, "stop": {"seconds": 200}}
     run = Scenario(
         seeds=[1], baselines=[], data={"source": "wine"}, peers={"topology": path}, **tables
     ).run(tmp_path, on="lan")
@@ -127,11 +127,9 @@ def test_secure_task_is_forwarded_along_the_edges(needs, tmp_path):
 def list_connections(folder):
     """Return the pairs of daemons that were ever connected, directly or through another."""
     events = unpack_trace((folder / "cells/all/1/trace.msgpack").read_bytes())
-    numbers = {
-        each["facts"]["peer"][:8]: each["peer"] for each in events if each["kind"] == "peer.started"
-    }
-    return {
-        tuple(sorted((each["peer"], numbers[each["facts"]["peer"][:8]])))
-        for each in events
-        if each["kind"] == "peer.connected"
-    }
+    pairs = set()
+    for event in events:
+        if event["kind"] == "peer.connected":
+            other = int(event["facts"]["name"].removeprefix("peer-"))
+            pairs.add((min(event["peer"], other), max(event["peer"], other)))
+    return pairs

@@ -153,12 +153,12 @@ def test_progress_advances_within_a_cell(capsys):
             now[0] += 10.0
             progress.show_running_cells()
 
-    [cell] = list_cells(model=MODEL, algorithm={"peer": Watcher}, stop={"seconds": 10})
+    [cell] = list_cells(model=MODEL, algorithm={"peer": Watcher}, stop={"seconds": 100})
     with open_cache() as cache:
         output = CommandOutput(GlobalOptions())
         progress = Progress(output, runner.estimate_cost(cell), lambda: now[0], cache)
         runner.run_cell(cell, 1, cache=cache)
-        assert cache.sum_progress() == 0
+        assert cache.read_progress() == (0, "")
     percents = [int(line.split()[0]) for line in capsys.readouterr().err.splitlines()]
     assert percents == sorted(percents)
-    assert percents[0] <= 10 < 90 <= percents[-1]
+    assert percents[0] <= 20 < 80 <= percents[-1]

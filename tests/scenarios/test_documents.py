@@ -61,3 +61,10 @@ def test_algorithm_tutorial_shows_the_example_script() -> None:
     assert (root / "examples/compare_algorithms.py").read_text("utf-8") in (
         root / "docs/tutorials/compare-algorithms.md"
     ).read_text("utf-8")
+
+
+@pytest.mark.parametrize("name", ["cnn_on_graphs.py", "cnn_on_graphs.toml"])
+def test_daemon_tutorial_shows_its_files(name: str) -> None:
+    root = Path(__file__).parents[2]
+    tutorial = (root / "docs/tutorials/real-daemons.md").read_text("utf-8")
+    assert (root / "examples" / name).read_text("utf-8") in tutorial

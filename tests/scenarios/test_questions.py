@@ -232,3 +232,7 @@ def test_slow_link_holds_a_peer_back_until_it_ends(tmp_path):
     ).run(tmp_path)
     slow, fast = (find_arrival(cell).seconds for cell in run.results.cells)
     assert fast < 6 <= slow < 30
+
+
+def test_peer_without_a_model_misses_a_negative_target():
+    assert find_arrival(make_result([None, -0.1], metric="score", target=-0.2)) == (2, 2000)

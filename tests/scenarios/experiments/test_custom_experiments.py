@@ -89,6 +89,11 @@ def test_linear_rule_equals_its_mixing_matrix_despite_uneven_speeds(define, tmp_
     [
         {"algorithm": {"rounds": 8}},
         {"algorithm": {"rounds": 8}, "protocol": {"privacy": "sums"}},
+        {
+            "algorithm": {"rounds": 12},
+            "protocol": {"privacy": "sums"},
+            "peers": {"topology": [(0, 1), (1, 2)]},
+        },
         {"algorithm": {"rounds": 8}, "protocol": {"rounds": "robust"}},
         {"model": None, "protocol": {"model": "logistic"}},
         {
@@ -107,7 +112,16 @@ def test_linear_rule_equals_its_mixing_matrix_despite_uneven_speeds(define, tmp_
             },
         },
     ],
-    ids=["gossip", "secure", "robust", "built-in", "classifier", "returned", "regressor"],
+    ids=[
+        "gossip",
+        "secure",
+        "forwarded",
+        "robust",
+        "built-in",
+        "classifier",
+        "returned",
+        "regressor",
+    ],
 )
 def test_models_and_protocols_learn(tables, define, tmp_path):
     [cell] = define(**tables).run(tmp_path / "run").results.cells
