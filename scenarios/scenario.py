@@ -170,7 +170,7 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
     faults = _name_faults(document.get("fault", []))
     listed_cells = parse_listed_cells(document.get("cell", []), tables | faults)
     variants = [each.tables for each in listed_cells] or [tables | faults]
-    graphs = {}
+    graphs: dict[str, Graph] = {}
     for variant in variants:
         graphs |= _load_graphs(named_graphs, variant.get("peers", {}), folder, release)
     findings = tuple(

@@ -213,7 +213,7 @@ class Simulation:
         trainer.scorer = world.scorer
         trainer.variant = world.variant
         # Otherwise each peer would hash and store the whole common test set.
-        trainer.fingerprints_test_rows = plan.test is not None or self._has_edits
+        trainer.unhashed_test = None if self._has_edits else world.test
         host = SimulatedHost(number, make_member_identity(number), config, trainer, plan.cpu)
         if plan.liar is None:
             return host

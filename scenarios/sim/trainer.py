@@ -64,8 +64,8 @@ class SimulatedTrainer:
         """The metric and the variant of the samples. Neither changes what the core is told."""
         self.fingerprints_every_task = False
         """True if summed open tasks have row fingerprints too, which matters only for revisions."""
-        self.fingerprints_test_rows = True
-        """False if the test rows are left out of the fingerprints, which only detect edits."""
+        self.unhashed_test: Rows | None = None
+        """A test set that is left out of the fingerprints, which only serve to detect edits."""
         self.snapshots = SnapshotStore()
         self.snapshots_every_task = False
         """True if tasks without an update policy take snapshots too, which matters only beside
@@ -251,7 +251,7 @@ class SimulatedTrainer:
         alone = self.score_local_baseline() if self.reports_scores else None
         statistics = self.get_statistics(rows.task, rows.train)
         hashed = rows
-        if not self.fingerprints_test_rows:
+        if self.test is self.unhashed_test:
             hashed = TaskDataset(rows.task, rows.train, rows.train)
         arrays = hashed.initial_arrays(statistics, with_fingerprints=self.fingerprints_every_task)
         shared = drop_row_fingerprints(arrays)

@@ -53,4 +53,4 @@ def test_daemons_agree_with_the_simulator(shorten):
     [simulated], [real] = [Run.load(f"runs/{name}").records() for name in ("sim", "lan")]
     assert real["score"]["mean"] == pytest.approx(simulated["score"]["mean"], abs=0.03)
     assert real["bytes_sent"]["mean"] == pytest.approx(simulated["bytes_sent"]["mean"], rel=0.2)
-    assert Path("curves.svg").exists()
+    assert Path("real-daemons.svg").exists()

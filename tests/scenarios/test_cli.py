@@ -245,9 +245,9 @@ def test_failure_on_daemons_is_reproduced_on_daemons(
     run_world = runner._run_world
     backends = []
 
-    def simulate(world: Any, seed: int, on: str) -> Any:
+    def simulate(world: Any, seed: int, on: str, on_progress: Any) -> Any:
         backends.append(on)
-        return run_world(world, seed, "sim")
+        return run_world(world, seed, "sim", on_progress)
 
     monkeypatch.setattr(runner, "_run_world", simulate)
     (tmp_path / "my file.toml").write_text(TINY.replace(', "gaussian-nb"', "") + FAILS)

@@ -94,7 +94,8 @@ def test_results_round_trip(tiny: ScenarioFile, done: Path) -> None:
         (cell.name, seed) for cell in expand_cells(tiny) for seed in (1, 2)
     ]
     again, _ = runner.run_cell(expand_cells(tiny)[1], 2)
-    assert found.cells[3] == again
+    # Only the whole sweep determines the target.
+    assert msgspec.structs.replace(found.cells[3], target=None) == again
     assert (done / "scenario.toml").read_text() == TINY
 
 
