@@ -4,7 +4,7 @@ import torch
 from sklearn.datasets import load_digits
 from torch import nn
 
-from chinwag import Scenario
+from chinwag import Peer, Scenario
 
 
 def build(n_classes):
@@ -19,8 +19,16 @@ def train(model, X, y):
         optimizer.step()
 
 
-def average(own, received):
-    return sum(each.weights for each in [own, *received]) / (1 + len(received))
+class DPSGD(Peer):
+    is_averaging = True
+
+    def step(self):
+        self.weights = self.train(self.weights)
+        self.send(self.neighbours, weights=self.weights)
+
+    def merge(self, messages):
+        received = [message["weights"] for message in messages]
+        self.weights = sum(received, self.weights) / (1 + len(received))
 
 
 if __name__ == "__main__":
@@ -31,6 +39,6 @@ if __name__ == "__main__":
         data={"source": (X[:1500], y[:1500]), "test": (X[1500:], y[1500:])},
         peers={"count": 16, "topology": "ring"},
         model={"build": build, "train": train},
-        algorithm={"merge": average, "rounds": 20},
+        algorithm={"peer": DPSGD, "rounds": 20},
     ).run("runs/cnn")
     print(run)

@@ -43,7 +43,7 @@ CELLS = [
 
 if __name__ == "__main__":
     run = Scenario(
-        seeds=range(5),
+        seeds=range(3),
         target=0.8,
         baselines=[],
         data={"source": "digits", "partition": "dirichlet", "alpha": 0.1},

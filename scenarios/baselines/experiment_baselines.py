@@ -39,7 +39,7 @@ from .server_baselines import (
 RELATIVE_TOLERANCE: Final = 0.005
 """A model has converged if four times as many rounds improved its score by at most this share."""
 
-MIN_POOLED_ROUNDS: Final = 64
+MIN_POOLED_ROUNDS: Final = 128
 MAX_POOLED_ROUNDS: Final = 4096
 """The bounds on the pooled model's rounds. They do not depend on the peers' rounds, so that the
 cells of a sweep share one model. Over fewer rounds, noise can hide the progress of mini-batches.

@@ -78,7 +78,7 @@ def test_tutorial_ends_in_a_plot(tmp_path, monkeypatch):
     assert len(text.splitlines()) <= 60
     monkeypatch.chdir(tmp_path)
     Path("short.py").write_text(
-        text.replace("range(5)", "range(2)").replace('"seconds": 40', '"seconds": 4')
+        text.replace("range(3)", "range(2)").replace('"seconds": 40', '"seconds": 4')
     )
     run = runpy.run_path("short.py", run_name="__main__")["run"]
     ring, exponential, epidemic = [record["bytes_sent"]["mean"] for record in run.records()]

@@ -37,7 +37,7 @@ def test_module_learns_from_a_dataset_of_tokens(tmp_path):
             "build": lambda: nn.Sequential(nn.Embedding(6, 4), nn.Flatten(), nn.Linear(12, 2)),
             "train": TUTORIAL["train"],
         },
-        algorithm={"merge": TUTORIAL["average"], "rounds": 10},
+        algorithm={"peer": TUTORIAL["DPSGD"], "rounds": 10},
     ).run(tmp_path)
     assert run.results.cells[0].scores == [1.0, 1.0]
 

@@ -171,11 +171,11 @@ def score_mean_recall(model, X, y):
 
 
 def predict(model, X):
-    """Answer wrongly at first, then always with the common class, and rightly from round 100."""
+    """Answer wrongly at first, then always with the common class, and rightly from round 200."""
     is_rare = X[:, 0] > 0.9
     if model["rounds"][0] == 0:
         return ~is_rare
-    return is_rare & (model["rounds"][0] >= 100)
+    return is_rare & (model["rounds"][0] >= 200)
 
 
 @pytest.mark.parametrize("score", [score_accuracy, score_mean_recall])
@@ -183,7 +183,7 @@ def predict(model, X):
 def test_plateau_at_the_constant_is_not_convergence(
     score, first, step, expected, run_sweep, monkeypatch
 ):
-    monkeypatch.setattr("scenarios.baselines.experiment_baselines.MAX_POOLED_ROUNDS", 512)
+    monkeypatch.setattr("scenarios.baselines.experiment_baselines.MAX_POOLED_ROUNDS", 1024)
     X = np.linspace(0, 1, 200)[:, None]
     y = (X[:, 0] > 0.9).astype(int)
     [cell] = run_sweep(
