@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import numpy as np
 
@@ -34,6 +34,11 @@ Functions = Mapping[str, Callable[..., Any]]
 text. Arrays from Python are held as a function that returns them.
 """
 
+RunBackend = Literal["sim", "processes", "lan"]
+"""The backend of a run: the simulator, real daemons on loopback, or real daemons in separate
+network namespaces.
+"""
+
 RETRY_HINT: Final = "correct the file and rerun the command"
 
 
@@ -46,6 +51,19 @@ class ScenarioError(Exception):
         super().__init__(message)
         self.sentence = message
         self.next = next
+
+
+@dataclass(frozen=True, slots=True)
+class Variant:
+    """A `[[cell]]` entry, or the whole scenario if it lists none.
+
+    `tables` holds its raw tables and faults, including those that it inherits. `changed` lists the
+    entry's own settings as (table, key).
+    """
+
+    name: str
+    tables: Mapping[str, Mapping[str, Any]]
+    changed: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +88,13 @@ class ScenarioFile:
     baselines: tuple[BaselineName, ...] | None = None
     metric: str | None = None
     within: float = DEFAULT_WITHIN
+    target: float | None = None
+    keeps_weights: bool = False
+    listed_cells: tuple[Variant, ...] = ()
+
+    @property
+    def variants(self) -> tuple[Variant, ...]:
+        return self.listed_cells or (Variant("", {**self.tables, **self.faults}),)
 
     @property
     def headline(self) -> str:
@@ -111,10 +136,31 @@ class Cell:
     release: Release | None = None
     metric: str | None = None
     within: float = DEFAULT_WITHIN
+    target: float | None = None
+    keeps_weights: bool = False
+    title: str = ""
+    """The label in tables and figures, if the cell's `[[cell]]` entry has a name."""
+    given: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """The raw tables from which the cell was built."""
 
     def wants_baseline(self, name: str) -> bool:
-        """Return True unless the scenario leaves out the baseline."""
-        return self.baselines is None or name in self.baselines
+        """Return True unless the scenario leaves out the baseline. A named target replaces the
+        pooled one, unless an expectation needs that.
+        """
+        if self.baselines is not None:
+            return name in self.baselines
+        if name == "pooled" and self.target is not None:
+            return any(name in each.baselines for each in filter(self.is_subject_to, self.findings))
+        return True
+
+    def identify_data(self) -> object:
+        """Return a value that is equal for cells with the same pooled rows and test rows."""
+        data = self.data.omit_partition()
+        if data.partition == "iid" and self.upkeep.days is None:
+            return data
+        # These experiments generate or divide their test rows by peer.
+        late_share = self.peers.late if data.late_rows else 0.0
+        return data, self.peers.count, late_share, self.protocol.horizon, self.upkeep
 
     def is_subject_to(self, expectation: Expectation) -> bool:
         """Return True if the cell has the settings to which an expectation is restricted."""
@@ -140,7 +186,7 @@ class Cell:
         """Return the value of a setting, given its dotted name."""
         table, _, key = name.partition(".")
         if table == "parameters":
-            return self.parameters[key]
+            return self.parameters.get(key)
         if table.startswith("fault"):
             number = int(table.removeprefix("fault"))
             return getattr(self.faults[number - 1], key)

@@ -1,4 +1,4 @@
-"""The baselines that the cells of a sweep share, and the time that they take.
+"""The baselines that the cells of a sweep share, the time that they take, and the runs' progress.
 
 The workers of a sweep meet in a temporary folder. Each baseline has an SQLite file there, whose
 lock makes a second worker wait for the result, and is released if the first is killed. A worker on
@@ -8,6 +8,8 @@ another machine lacks the folder, and computes its baselines itself.
 from __future__ import annotations
 
 import hashlib
+import os
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -19,6 +21,8 @@ from typing import Any, Final
 import msgspec
 
 from peer.home.file_locks import acquire_file_lock
+
+from ..sim.event_queue import ProgressCallback
 
 LOCK_TIMEOUT_S: Final = 2_000_000.0
 """The wait for another worker's baseline. It is close to the longest that SQLite allows."""
@@ -63,6 +67,33 @@ class BaselineCache:
             yield
             file.write(str(time.monotonic() - started))
         Path(marker).rename(Path(marker).with_suffix(".seconds"))
+
+    @contextmanager
+    def track(self, cost: float) -> Iterator[ProgressCallback]:
+        """Yield a function that publishes the progress of a run with this estimated cost."""
+        if self.folder is None or not self.folder.is_dir():
+            yield lambda share, state: None
+            return
+        path = self.folder / f"{os.getpid()}-{threading.get_ident()}.progress"
+        with open(path, "wb", buffering=0) as file:
+
+            def publish(share: float, state: str) -> None:
+                # The record has a fixed size, so that a reader never finds an empty file.
+                file.seek(0)
+                file.write(f"{share * cost:24.6f} {state:64}".encode())
+
+            yield publish
+            publish(0.0, "")  # The display now counts the run as finished.
+
+    def read_progress(self) -> tuple[float, str]:
+        """Return the finished cost of the runs that are under way, and the state of one."""
+        total = 0.0
+        states = [""]
+        for path in self._list_files("*.progress"):
+            cost, _, state = path.read_text().strip().partition(" ")
+            total += float(cost or 0)
+            states.append(state)
+        return total, max(states)
 
     def list_running(self) -> list[str]:
         """Return the names of the baselines that are being computed."""

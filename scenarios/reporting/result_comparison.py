@@ -12,14 +12,14 @@ import csv
 import io
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from statistics import NormalDist, fmean, median, stdev
 from typing import Any, Final, NotRequired, TypedDict
 
 from peer.text.formatting import plural
 
 from .results import CellResult, Results
-from .targets import NEVER, Arrival, find_arrival, meets_target
+from .targets import NEVER, Arrival, find_arrival, find_target, meets_target
 
 CONFIDENCE: Final = 0.95
 
@@ -52,6 +52,11 @@ METRIC_LABELS: Final = {"accuracy": "accuracy %", "r2": "R²", "score": "your sc
 
 CONSTANT_NOTE: Final = (
     "Always giving the same answer meets the target too, so reaching it shows little."
+)
+
+OTHER_TARGET_NOTE: Final = (
+    "The reference has another target, so the times and bytes to it cannot be compared. "
+    "Name one with [scenario] target."
 )
 
 
@@ -106,7 +111,13 @@ class ComparedCell:
     constant: Estimate | None = None
     """The score of always giving the same answer."""
     arrivals: tuple[Arrival, ...] = ()
-    """Each seed's time and bytes to the target. There are none without a pooled baseline."""
+    """Each seed's time and bytes to the target. There are none without a target."""
+    target: Estimate | None = None
+    label: str = ""
+    score_name: str = ""
+    """The first key of the user's `score`, if that returns a dictionary."""
+    other_scores: Mapping[str, Estimate] = field(default_factory=dict)
+    """The final mean over the honest peers for each of its other keys."""
 
     @property
     def median_arrival(self) -> Arrival | None:
@@ -135,10 +146,12 @@ class ComparisonRecord(TypedDict):
     baselines: dict[str, EstimateRecord]
     differences: dict[str, EstimateRecord]
     seeds_with_faults: int
+    target: EstimateRecord | None
     seconds_to_target: float | None
     bytes_to_target: float | None
     seeds_never_at_target: int | None
     notes: NotRequired[list[str]]
+    other_scores: NotRequired[dict[str, EstimateRecord]]
 
 
 def t_quantile(degrees: int) -> float:
@@ -195,8 +208,17 @@ def compare(
     for (run, cell), seed_results in grouped.items():
         reference = against or (first, cell)
         others = grouped.get(reference, ()) if reference != (run, cell) else ()
-        lines.append(_summarize_cell(run, cell, seed_results, others))
+        line = _summarize_cell(run, cell, seed_results, others)
+        if _have_different_targets(seed_results, others):
+            line = replace(line, notes=(*line.notes, OTHER_TARGET_NOTE))
+        lines.append(line)
     return lines
+
+
+def _have_different_targets(ours: Sequence[CellResult], theirs: Sequence[CellResult]) -> bool:
+    targets = {result.seed: find_target(result) for result in theirs}
+    pairs = [(find_target(result), targets.get(result.seed)) for result in ours]
+    return any(None not in pair and pair[0] != pair[1] for pair in pairs)
 
 
 def group_by_cell(results: Iterable[CellResult]) -> dict[str, list[CellResult]]:
@@ -254,13 +276,29 @@ def _summarize_cell(
         tuple(dict.fromkeys(notes)),
         estimate(r.constant_score for r in seed_results if r.constant_score is not None),
         tuple(filter(None, map(find_arrival, seed_results))),
+        estimate(target for target in map(find_target, seed_results) if target is not None),
+        seed_results[0].label,
+        next((name for result in seed_results for name in result.score_names), ""),
+        _summarize_other_scores(seed_results),
     )
 
 
+def _summarize_other_scores(seed_results: Sequence[CellResult]) -> dict[str, Estimate]:
+    means: dict[str, list[float]] = {}
+    for result in seed_results:
+        for name in result.score_names[1:]:
+            final = zip(result.peers, result.named_scores[name][-len(result.peers) :], strict=True)
+            values = [value for peer, value in final if value is not None and peer.liar is None]
+            if values:
+                means.setdefault(name, []).append(fmean(values))
+    return {name: mean for name, values in means.items() if (mean := estimate(values))}
+
+
 def _is_target_trivial(result: CellResult) -> bool:
-    if result.constant_score is None or "pooled" not in result.baselines:
+    target = find_target(result)
+    if result.constant_score is None or target is None:
         return False
-    return meets_target(result, result.constant_score)
+    return meets_target(result, result.constant_score, target)
 
 
 def _index_scores_by_seed(seed_results: Iterable[CellResult]) -> dict[int, float]:
@@ -270,27 +308,12 @@ def _index_scores_by_seed(seed_results: Iterable[CellResult]) -> dict[int, float
 # Formatting
 
 
-def format_cell_label(axes: Mapping[str, Any]) -> str:
-    """Format one combination of swept parameter values as a short label, such as "alpha=0.1
-    count=16".
-    """
-    labels = []
-    for key, value in axes.items():
-        if key == "algorithm.peer":
-            labels.append(str(value).rpartition(":")[2])
-        elif key.startswith("fault"):
-            labels.append(f"{key}={value}")  # Several faults can sweep the same setting.
-        else:
-            labels.append(f"{key.rpartition('.')[2]}={value}")
-    return " ".join(labels) or "–"
-
-
 def list_notes(lines: Sequence[ComparedCell]) -> list[str]:
     """Return each distinct note of a comparison, with its cells unless it applies to all."""
     labels_by_note: dict[str, list[str]] = {}
     for line in lines:
         for note in line.notes:
-            labels_by_note.setdefault(note, []).append(format_cell_label(line.axes))
+            labels_by_note.setdefault(note, []).append(line.label)
     notes = []
     for note, labels in labels_by_note.items():
         if len(labels) < len(lines):
@@ -325,6 +348,7 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
     names = [name for name in BASELINES if any(name in line.baselines for line in lines)]
     has_reference = any("reference" in line.differences for line in lines)
     runs = {line.run for line in lines}
+    others = list(dict.fromkeys(name for line in lines for name in line.other_scores))
     head = [
         "cell",
         "seeds",
@@ -332,9 +356,11 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
         "gossip",
         "worst peer",
         "constant",
+        *others,
         *(f"− {BASELINES[name]}" for name in names),
         "exchanges",
         "kB per peer",
+        "target",
         "s to target",
         "kB to target",
     ]
@@ -349,12 +375,16 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
     for line in lines:
         scale, digits = (100.0, 1) if line.metric == "accuracy" else (1.0, 3)
         row = [line.run] if len(runs) > 1 else []
-        row += [format_cell_label(line.axes), str(line.exchanges.count)]
-        row.append(METRIC_LABELS.get(line.metric, line.metric) if line.score else "–")
+        row += [line.label, str(line.exchanges.count)]
+        metric = line.score_name or METRIC_LABELS.get(line.metric, line.metric)
+        row.append(metric if line.score else "–")
         scores = (line.score, line.worst, line.constant)
         row += [value.text(scale, digits) if value else "–" for value in scores]
+        means = map(line.other_scores.get, others)
+        row += [value.text(digits=3) if value else "–" for value in means]
         row += [_format_difference(line.differences.get(name), scale, digits) for name in names]
         row += [f"{line.exchanges.mean:.0f}", f"{line.bytes_sent.mean / 1000:.0f}"]
+        row.append(f"{scale * line.target.mean:.{digits}f}" if line.target else "–")
         row += _format_arrival(line)
         if has_reference:
             row.append(_format_difference(line.differences.get("reference"), scale, digits))
@@ -413,12 +443,16 @@ def to_records(lines: Sequence[ComparedCell]) -> list[ComparisonRecord]:
             baselines={name: value.to_record() for name, value in line.baselines.items()},
             differences={name: value.to_record() for name, value in line.differences.items()},
             seeds_with_faults=line.faults,
+            target=line.target.to_record() if line.target else None,
             seconds_to_target=seconds,
             bytes_to_target=bytes_sent,
             seeds_never_at_target=n_never,
         )
         if line.notes:
             record["notes"] = list(line.notes)
+        if line.other_scores:
+            others = line.other_scores.items()
+            record["other_scores"] = {name: value.to_record() for name, value in others}
         records.append(record)
     return records
 
@@ -457,7 +491,7 @@ def as_csv(lines: Sequence[ComparedCell]) -> str:
                     [
                         line.run,
                         line.cell,
-                        format_cell_label(line.axes),
+                        line.label,
                         method,
                         score.count,
                         *fields,

@@ -6,7 +6,7 @@ run resume.
 
     DIR/scenario.toml, origin.txt          a copy of the scenario, and the base directory of its
                                            relative paths
-    DIR/cells/CELL/SEED/result.json …      the results of one cell and seed
+    DIR/cells/CELL/SEED/result.json …      the results of one cell and seed, and its weights.npz
     DIR/result.json, metrics.csv, tidy.csv, trace.msgpack, report.html      the combined results
     DIR/figures/*.svg                      the report's charts
 """
@@ -18,7 +18,7 @@ import hashlib
 import io
 import math
 import shlex
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypedDict
 
@@ -37,6 +37,13 @@ METRICS: Final = ("cell", "seed", "at", "peer", "exchanges", "bytes_sent", "scor
 """The columns of metrics.csv. `peer` indexes the list in result.json, `at` is seconds since the
 start, and a missing score is empty.
 """
+
+RESERVED_COLUMNS: Final = (
+    *METRICS, "scenario", "time_s", "is_byzantine", "seconds_to_target", "bytes_to_target",
+)  # fmt: skip
+"""The columns of metrics.csv and tidy.csv. The keys of the user's `score` follow them."""
+
+WEIGHTS_FILE: Final = "weights.npz"
 
 QUARTERS: Final = 4
 """The number of equal time intervals in which exchanges between pairs of peers are counted."""
@@ -222,6 +229,22 @@ class CellResult(msgspec.Struct, frozen=True):
     """The distance of the target from the pooled score."""
     seed_values: dict[str, float] = {}
     """This seed's value of each expectation that bounds the mean over the seeds."""
+    target: float | None = None
+    """The score at which the peers have arrived. Unless the scenario names it, only the combined
+    results have one, because it depends on the other cells.
+    """
+    title: str = ""
+    """The name of the cell's `[[cell]]` entry and its swept settings, if it has a name."""
+    score_names: tuple[str, ...] = ()
+    """The keys of the dictionary that the user's `score` returns."""
+    named_scores: dict[str, tuple[float | None, ...]] = {}
+    """The values of each of those keys, one for each sample. They are stored in metrics.csv."""
+    weights_file: bytes = b""
+    """The contents of weights.npz, until they are stored."""
+
+    @property
+    def label(self) -> str:
+        return self.title or format_axes(self.axes)
 
     @property
     def is_error(self) -> bool:
@@ -232,6 +255,13 @@ class CellResult(msgspec.Struct, frozen=True):
         if score is not None:
             return score
         return (self.constant_score or 0.0) if self.is_error else 0.0
+
+    def relax_pooled(self, distance: float) -> float:
+        """Return the score that is `distance` short of the pooled one. For errors, the distance is
+        relative.
+        """
+        pooled = self.baselines["pooled"]
+        return pooled * (1.0 + distance) if self.is_error else pooled - distance
 
     def find_worst(self, scores: Iterable[float]) -> float:
         return max(scores) if self.is_error else min(scores)
@@ -302,6 +332,55 @@ class Results(msgspec.Struct, frozen=True):
     cells: tuple[CellResult, ...]
 
 
+def format_axes(axes: Mapping[str, Any]) -> str:
+    """Format one combination of swept parameter values as a short label, such as "alpha=0.1
+    count=16".
+    """
+    labels = []
+    for key, value in axes.items():
+        if value is None:
+            continue  # Only other cells of a list have this setting.
+        if key == "algorithm.peer":
+            labels.append(str(value).rpartition(":")[2])
+        elif key.startswith("fault"):
+            labels.append(f"{key}={value}")  # Several faults can sweep the same setting.
+        else:
+            labels.append(f"{key.rpartition('.')[2]}={value}")
+    return " ".join(labels) or "–"
+
+
+def list_score_columns(results: Iterable[CellResult]) -> list[str]:
+    """Return the keys of the user's scores that need a column of their own."""
+    names = [name for result in results for name in result.score_names if name != "score"]
+    return list(dict.fromkeys(names))
+
+
+def select_named_scores(result: CellResult, names: Sequence[str], index: int) -> list[float | None]:
+    """Return the values of `names` at the sample `index`, or None where the result lacks one."""
+    columns = result.named_scores
+    return [columns[name][index] if name in columns else None for name in names]
+
+
+def share_targets(
+    cells: Sequence[CellResult], identify_data: Callable[[CellResult], object]
+) -> tuple[CellResult, ...]:
+    """Give each result without a target that of the best pooled score among the results with the
+    same data, seed and metric. Times to different targets could not be compared.
+    """
+    keys = [repr((identify_data(result), result.seed, result.metric)) for result in cells]
+    targets: dict[str, float] = {}
+    for key, result in zip(keys, cells, strict=True):
+        if "pooled" in result.baselines:
+            own = round(result.relax_pooled(result.within), 9)
+            choose_best = min if result.is_error else max
+            targets[key] = choose_best(own, targets.get(key, own))
+    shared = []
+    for key, result in zip(keys, cells, strict=True):
+        target = targets.get(key) if result.target is None else result.target
+        shared.append(msgspec.structs.replace(result, target=target))
+    return tuple(shared)
+
+
 def is_failure(verdict: str) -> bool:
     """Return True if a check's outcome string reports a failure, that is, if it is neither "holds"
     nor "not observed: …".
@@ -329,7 +408,13 @@ def store_cell(folder: Path, result: CellResult, trace: bytes) -> None:
     """
     directory = _cell_directory(folder, result.key)
     make_folder(directory)
-    replace_files({directory / name: data for name, data in cell_files(result, trace).items()})
+    files = {WEIGHTS_FILE: result.weights_file} if result.weights_file else {}
+    files |= cell_files(result, trace)
+    replace_files({directory / name: data for name, data in files.items()})
+
+
+def locate_weights(folder: Path, key: tuple[str, int]) -> Path:
+    return _cell_directory(folder, key) / WEIGHTS_FILE
 
 
 def cell_files(result: CellResult, trace: bytes) -> dict[str, bytes]:
@@ -397,18 +482,28 @@ def load(folder: Path) -> Results:
         ) from None
     except (OSError, msgspec.DecodeError, ValueError) as error:
         raise ResultsError(f"The results in {folder} cannot be read: {error}.") from None
+    # Up to release 0.16, a run stored no targets.
+    if all(result.target is None for result in cells):
+        cells = share_targets(cells, _list_data_axes)
     return msgspec.structs.replace(bare, cells=cells)
 
 
-def encode_metrics(results: Iterable[CellResult]) -> bytes:
+def _list_data_axes(result: CellResult) -> list[Any]:
+    """Return the swept settings that may change the test rows or the meaning of the score."""
+    prefixes = ("data.", "model.score", "protocol.horizon")
+    return [value for name, value in result.axes.items() if name.startswith(prefixes)]
+
+
+def encode_metrics(results: Sequence[CellResult]) -> bytes:
     """Serialize every peer's time series of exchanges, bytes sent and test score as the contents of
     metrics.csv.
     """
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(METRICS)
+    names = list_score_columns(results)
+    writer.writerow([*METRICS, *names])
     for result in results:
-        for at, peer, exchanges, sent, score in result.samples:
+        for index, (at, peer, exchanges, sent, score) in enumerate(result.samples):
             writer.writerow(
                 [
                     result.cell,
@@ -418,6 +513,7 @@ def encode_metrics(results: Iterable[CellResult]) -> bytes:
                     exchanges,
                     sent,
                     "" if score is None else repr(score),
+                    *select_named_scores(result, names, index),
                 ]
             )
     return text.getvalue().encode()
@@ -457,6 +553,10 @@ def _prepare_for_json(result: CellResult) -> CellResult:
     return msgspec.structs.replace(
         result,
         samples=(),
+        named_scores=msgspec.UNSET,
+        weights_file=msgspec.UNSET,
+        title=result.title or msgspec.UNSET,
+        score_names=result.score_names or msgspec.UNSET,
         missed_events=result.missed_events or msgspec.UNSET,
         missed_deadlines=result.missed_deadlines or msgspec.UNSET,
         constant_score=msgspec.UNSET if result.constant_score is None else result.constant_score,
@@ -465,21 +565,38 @@ def _prepare_for_json(result: CellResult) -> CellResult:
         sites=result.sites or msgspec.UNSET,
         within=msgspec.UNSET if result.within == DEFAULT_WITHIN else result.within,
         seed_values=result.seed_values or msgspec.UNSET,
+        target=msgspec.UNSET if result.target is None else result.target,
     )
 
 
 def _with_samples(cells: tuple[CellResult, ...], text: str) -> tuple[CellResult, ...]:
     samples: dict[tuple[str, int], list[Sample]] = {cell.key: [] for cell in cells}
+    named: dict[tuple[str, int], list[dict[str, str]]] = {cell.key: [] for cell in cells}
     rows = csv.reader(io.StringIO(text))
-    if tuple(next(rows, ())) != METRICS:
+    names = list_score_columns(cells)
+    if tuple(next(rows, ())) != (*METRICS, *names):
         raise ValueError("metrics.csv has unexpected columns")
-    for cell, seed, at, peer, exchanges, sent, score in rows:
+    for cell, seed, at, peer, exchanges, sent, score, *others in rows:
         if (cell, int(seed)) not in samples:
             raise ValueError("metrics.csv and result.json come from different runs")
         samples[cell, int(seed)].append(
-            (float(at), int(peer), int(exchanges), int(sent), float(score) if score else None)
+            (float(at), int(peer), int(exchanges), int(sent), _parse_score(score))
         )
-    return tuple(msgspec.structs.replace(cell, samples=tuple(samples[cell.key])) for cell in cells)
+        if names:
+            named[cell, int(seed)].append(dict(zip(names, others, strict=True)))
+    loaded = []
+    for result in cells:
+        columns = {
+            name: tuple(_parse_score(row[name]) for row in named[result.key])
+            for name in list_score_columns([result])
+        }
+        own = tuple(samples[result.key])
+        loaded.append(msgspec.structs.replace(result, samples=own, named_scores=columns))
+    return tuple(loaded)
+
+
+def _parse_score(text: str) -> float | None:
+    return float(text) if text else None
 
 
 def serialize_fault(fault: Fault) -> FaultRecord:

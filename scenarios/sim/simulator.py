@@ -103,6 +103,7 @@ class Simulation:
         self.task = build_task(world, founder)
         self.card = sign_card("task", self.task.encode(), founder.key)
         self.task_id = TaskId(card_id(self.card))
+        self._has_edits = any(fault.kind == "rows_change" for fault in world.faults)
         self.hosts = [self._create_host(k, plan) for k, plan in enumerate(world.peers)]
         self.network = SimulatedNetwork(
             world.weather, self.queue, Random(self._random.getrandbits(64)), self.hosts
@@ -189,11 +190,15 @@ class Simulation:
 
     # Internals
 
+    @property
+    def _is_secure(self) -> bool:
+        return self.task.has_private_sums
+
     def _create_host(self, number: int, plan: PeerPlan) -> SimulatedHost:
         world = self.world
         view = choose_view(world, is_secure=self.task.has_private_sums)
         # In an open task, the graph says who gossips with whom, and no other pair needs a link.
-        searches_routes = world.weather.topology is None or self.task.has_private_sums
+        searches_routes = world.weather.topology is None or self._is_secure
         config = NodeConfig(
             plan.name,
             period_s=world.period_s,
@@ -207,6 +212,8 @@ class Simulation:
         )
         trainer.scorer = world.scorer
         trainer.variant = world.variant
+        # Otherwise each peer would hash and store the whole common test set.
+        trainer.unhashed_test = None if self._has_edits else world.test
         host = SimulatedHost(number, make_member_identity(number), config, trainer, plan.cpu)
         if plan.liar is None:
             return host
@@ -278,16 +285,10 @@ class Simulation:
         now = self.queue.now
         models = {}
         for host in self.hosts:
-            score, model = self._measure(host)
-            self._samples.append(
-                Sample(
-                    now,
-                    host.number,
-                    self.exchanges[host.number],
-                    self.network.bytes_sent[host.number],
-                    score,
-                )
-            )
+            sent = self.network.bytes_sent[host.number]
+            unscored = Sample(now, host.number, self.exchanges[host.number], sent, None)
+            sample, model = self._add_score(unscored, host)
+            self._samples.append(sample)
             if model is not None:
                 models[host.number] = model
         coverage = measure_coverage(self.hosts, self.task_id, self._contributors)
@@ -298,6 +299,11 @@ class Simulation:
         self._measurements.compare_models(now, models, online)
         if running := [models[peer] for peer in online if peer in models]:
             self._spread.append((now, measure_spread(running)))
+
+    def _add_score(self, sample: Sample, host: SimulatedHost) -> tuple[Sample, Array | None]:
+        """Return a host's sample with its score, and the host's model as a flat vector."""
+        score, model = self._measure(host)
+        return replace(sample, score=score), model
 
     def _measure(self, host: SimulatedHost) -> tuple[float | None, Array | None]:
         """Return the test score of a host's model and the model as a flat vector. Both are None if
