@@ -22,7 +22,11 @@ from peer.analytics.labels import Labels, label_plot
 from peer.analytics.plans.plan_run import PlanRun
 from peer.analytics.private_intervals import append_intervals
 from peer.analytics.queries.query_results import Answer, Section, is_drawable
-from peer.analytics.statistics.tail_probabilities import compute_chi2_p, compute_wald_statistic
+from peer.analytics.statistics.tail_probabilities import (
+    compute_chi2_p,
+    compute_t_quantile,
+    compute_wald_statistic,
+)
 from peer.client.output_files import OutputWriter
 from peer.client.plan_items import save_items
 from peer.reports.manuscript import render_manuscript
@@ -229,10 +233,14 @@ class RegressionResult(StudyResult):
         raise AttributeError(f"This answer has no such table. Ask with {option}.")
 
     def conf_int(self, alpha: float = 0.05) -> Any:
-        """Return the bounds of the Wald intervals at level 1 - alpha, in columns 0 and 1."""
+        """Return the bounds of the intervals at level 1 - alpha, in columns 0 and 1."""
         from statistics import NormalDist
 
-        margin = NormalDist().inv_cdf(1 - alpha / 2) * self.bse
+        quantile = NormalDist().inv_cdf(1 - alpha / 2)
+        if "t" in self.answer.columns:
+            df = float(self.answer.statistics["df_resid"] or 0)
+            quantile = compute_t_quantile(1 - alpha / 2, df)
+        margin = quantile * self.bse
         return _import_pandas().DataFrame({0: self.params - margin, 1: self.params + margin})
 
 

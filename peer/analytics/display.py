@@ -130,6 +130,8 @@ def format_table(answer: Answer) -> list[list[str]]:
             for row in curve[:: -len(curve) // MAX_CURVE_ROWS][::-1]
         ]
     omitted = ["low", "high"] if answer.kind == "histogram" else ["events"] if is_curve else ["z"]
+    if answer.kind == "glm":
+        omitted.append("t")
     if "ratio_low" in answer.columns:
         omitted += ["ci_low", "ci_high"]
     if answer.kind in ("glm", "cox") and answer.keys == 2 and "ratio_low" in answer.columns:

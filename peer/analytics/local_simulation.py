@@ -99,6 +99,7 @@ class LocalStudy:
         columns = [
             {
                 "name": column.name,
+                "unit": column.unit,
                 "levels": [
                     *(column.levels or ()),
                     *[OTHER] * bool(column.levels and column.has_other),
@@ -111,6 +112,7 @@ class LocalStudy:
             "about": about,
             "epsilon": card.epsilon,
             "min_cell": card.min_cell,
+            "exact_times": card.has_exact_times,
             "columns": columns,
         }
 

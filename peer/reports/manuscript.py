@@ -46,6 +46,7 @@ from .study_report import (
     render_disclosure_control,
     render_page,
     render_table,
+    render_units,
     render_warnings,
     tag,
 )
@@ -281,8 +282,8 @@ def _render_methods(run: PlanRun) -> list[str]:
     snapshot = next((entry["snapshot"] for entry in entries if entry.get("snapshot")), None)
     if snapshot is not None and snapshot.get("at"):
         sentences.append(f"All answers use the rows as they were on {format_time(snapshot['at'])}.")
-    control = render_disclosure_control(run.study["epsilon"], run.study["min_cell"])
-    parts = [tag("p", " ".join(sentences)), control]
+    control = render_disclosure_control(run.study)
+    parts = [tag("p", " ".join(sentences)), render_units(run.study), control]
     table = [
         ["Item", "Question as every site saw it", "Log entry"],
         *map(_describe_question, answered),

@@ -100,7 +100,7 @@ def render_report(
     parts += map(_render_answer, results)
     if not results:
         parts.append(tag("p", "No question has been answered yet."))
-    parts += [tag("h2", "Methods"), *_render_methods(results, study["epsilon"], study["min_cell"])]
+    parts += [tag("h2", "Methods"), *_render_methods(results, study)]
     if is_rounded:
         parts.append(tag("p", report_rounding.DESCRIPTION))
     elif unanswered:
@@ -219,7 +219,7 @@ def _render_answer(entry: _Result) -> str:
     return f"<section>{''.join(parts)}</section>"
 
 
-def _render_methods(results: Sequence[_Result], epsilon: float | None, min_cell: int) -> list[str]:
+def _render_methods(results: Sequence[_Result], study: Mapping[str, Any]) -> list[str]:
     parts = [
         tag(
             "p",
@@ -232,8 +232,9 @@ def _render_methods(results: Sequence[_Result], epsilon: float | None, min_cell:
     if methods:
         uses = [[text, ", ".join(used)] for text, used in methods.items()]
         parts.append(render_table([["method", "results"], *uses], "Methods"))
-    parts += [tag("h3", "Disclosure control"), render_disclosure_control(epsilon, min_cell)]
-    if epsilon is None:
+    parts.append(render_units(study))
+    parts += [tag("h3", "Disclosure control"), render_disclosure_control(study)]
+    if study["epsilon"] is None:
         affected = (
             ", ".join(str(entry.number) for entry in results if entry.answer.suppressed) or "none"
         )
@@ -241,7 +242,21 @@ def _render_methods(results: Sequence[_Result], epsilon: float | None, min_cell:
     return parts
 
 
-def render_disclosure_control(epsilon: float | None, min_cell: int) -> str:
+def render_units(study: Mapping[str, Any]) -> str:
+    """Name the study's units and this device's conversions. No site learns another's."""
+    units = [f"{each['name']} in {each['unit']}" for each in study["columns"] if each.get("unit")]
+    sentences = [f"The study has {', '.join(units)}."] if units else []
+    for name, unit in study.get("conversions", {}).items():
+        sentences.append(f"At the site that wrote this report, {name} was converted from {unit}.")
+    sentences.append(
+        "A site whose file has another unit converts its values before it sums them, and records that only locally."
+    )
+    return tag("p", " ".join(sentences))
+
+
+def render_disclosure_control(study: Mapping[str, Any]) -> str:
+    epsilon = study["epsilon"]
+    min_cell = study["min_cell"]
     if epsilon is not None:
         return tag(
             "p",
@@ -251,4 +266,6 @@ def render_disclosure_control(epsilon: float | None, min_cell: int) -> str:
         f'A cell with fewer than {min_cell} rows shows "<{min_cell}". A cell shows "hidden" if it would reveal such '
         "a cell or differs from an earlier answer by so few rows."
     )
+    if study.get("exact_times"):
+        text += " Survival tables are an exception: the sites agreed to exact event times, so these can show smaller counts."
     return tag("p", text)

@@ -196,6 +196,9 @@ class StudySummary(StudyProposal, frozen=True):
     asked: int
     questions: int
     min_cell: int
+    exact_times: bool
+    conversions: dict[str, str]
+    """The unit from which this device converts each column. Other sites do not report theirs."""
     held: list[int]
     held_forms: list[ShortForm]
     epsilon: float | None

@@ -13,6 +13,7 @@ from peer.analytics.disclosure.report_rounding import round_counts
 from peer.analytics.plans.log_export import write_plan
 from peer.reports.journal_tables import format_interval, format_p
 from peer.reports.manuscript import list_items
+from peer.reports.study_report import render_units
 
 
 @pytest.fixture
@@ -168,3 +169,28 @@ def test_few_events_or_few_survivors_in_an_arm_are_suppressed(rows, event, expec
         start_study(rows).glm("died ~ arm", "binomial", event=event).answer.get_section("Events")
     )
     assert [row[-1] for row in section.table] == expected
+
+
+def test_small_linear_regression_has_the_intervals_of_least_squares(rows):
+    import statsmodels.formula.api as smf
+
+    rows = rows[:36]
+    expected = smf.ols("platelets ~ months", rows).fit()
+    fit = start_study(rows).glm("platelets ~ months")
+    np.testing.assert_allclose(fit.to_frame()[["ci_low", "ci_high"]], expected.conf_int())
+    np.testing.assert_allclose(fit.conf_int(0.2), expected.conf_int(0.2))
+    np.testing.assert_allclose(fit.pvalues, expected.pvalues)
+    robust = start_study(rows).glm("platelets ~ months", cov_type="HC1")
+    expected = smf.ols("platelets ~ months", rows).fit(cov_type="HC1")
+    np.testing.assert_allclose(robust.conf_int(), expected.conf_int())
+
+
+@pytest.mark.parametrize("exact_times", [False, True])
+def test_report_names_exact_times_as_an_exception(rows, tmp_path, exact_times):
+    start_study(rows, exact_times=exact_times).report(tmp_path / "report.html")
+    assert ("exception" in (tmp_path / "report.html").read_text()) == exact_times
+
+
+def test_report_names_units_and_conversions():
+    study = {"columns": [{"name": "weight", "unit": "kg"}], "conversions": {"weight": "lb"}}
+    assert re.search("weight in kg.*weight was converted from lb", render_units(study))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 from itertools import combinations, compress
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -200,10 +200,13 @@ def _answer_fixed_effects(model: Model, query: Query, suppressor: Suppressor) ->
             statistics["clusters"] = clusters
     _, name, ratio = MODELS[query.effect or model.family]
     weighting = f", weighted by {format_variable(query.weights)}," if query.weights else ""
-    method = f"{name} regression on complete cases{weighting} with 95% Wald intervals{describe_errors(query)}"
+    # Robust errors hold only asymptotically, so they keep the normal distribution.
+    t_df = df if model.family == "gaussian" and query.cov_type is None else None
+    intervals = "Wald intervals" if t_df is None else "intervals from Student's t"
+    method = f"{name} regression on complete cases{weighting} with 95% {intervals}{describe_errors(query)}"
     beta, covariance = model.restore_units(fit.beta, covariance)
     answer = tabulate_coefficients(
-        method, model.names, beta, covariance, ratio, has_tests=True, **statistics
+        method, model.names, beta, covariance, ratio, has_tests=True, t_df=t_df, **statistics
     )
     answer.notes += list_cluster_notes(design.frame, query, clusters, suppressor.min_cell)
     if query.family == "poisson" and query.cov_type is None and query.weights is None:
@@ -248,7 +251,7 @@ def _answer_mixed_effects(model: Model, query: Query, suppressor: Suppressor) ->
             model.family, model.Z, model.y, model.offset, groups, model.names
         )
         estimator = "Laplace approximation"
-    statistics = {
+    statistics: dict[str, Any] = {
         "n": design.n,
         "groups": groups.total,
         "group_sd": model.scale * math.sqrt(fit.variance),

@@ -29,11 +29,15 @@ def compute_t_p(statistic: float, df: float) -> float:
     return float(2 * stdtr(df, -abs(statistic)))
 
 
-def compute_t_interval(estimate: float, se: float, df: float) -> tuple[float, float]:
-    """Return the 95% confidence interval from Student's t distribution."""
+def compute_t_quantile(probability: float, df: float) -> float:
     from scipy.special import stdtrit
 
-    margin = float(stdtrit(df, 0.975)) * se
+    return float(stdtrit(df, probability))
+
+
+def compute_t_interval(estimate: float, se: float, df: float) -> tuple[float, float]:
+    """Return the 95% confidence interval from Student's t distribution."""
+    margin = compute_t_quantile(0.975, df) * se
     return estimate - margin, estimate + margin
 
 
@@ -60,16 +64,22 @@ def tabulate_coefficients(
     ratio: str | None,
     *,
     has_tests: bool = True,
+    t_df: int | None = None,
     **statistics: Any,
 ) -> Answer:
     """Return a coefficient table with Wald statistics and a forest plot. `ratio` names the column
-    of exponentiated coefficients.
+    of exponentiated coefficients. With `t_df`, they follow Student's t with these degrees of
+    freedom instead of the normal distribution.
     """
     se = np.sqrt(np.maximum(np.diag(covariance), 0.0))
-    low, high = beta - Z_95 * se, beta + Z_95 * se
+    margin = se * (Z_95 if t_df is None else compute_t_quantile(0.975, t_df))
+    low, high = beta - margin, beta + margin
     columns = {"coef": beta, "se": se, "ci_low": low, "ci_high": high}
     with np.errstate(all="ignore"):
-        if has_tests:
+        if t_df is not None:
+            columns["t"] = beta / se
+            columns["p"] = np.array([compute_t_p(t, t_df) for t in columns["t"]])
+        elif has_tests:
             columns["z"] = beta / se
             columns["p"] = np.array([math.erfc(abs(z) / math.sqrt(2)) for z in columns["z"]])
         if ratio:

@@ -46,6 +46,7 @@ from ...schemas.study_schemas import (
 from ...status.status_fields import WaitStatus
 from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause, choose_wait
 from ...status.wording import Subject, describe_wait
+from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
 from ...text.user_messages import add_hint
 from .study_provenance import add_provenance
 
@@ -243,6 +244,12 @@ class StudyReporter:
             asked=log.asked,
             questions=card.questions,
             min_cell=card.min_cell,
+            exact_times=card.has_exact_times,
+            conversions={
+                key.removesuffix(UNIT_KEY_SUFFIX): unit
+                for key, unit in (enrolment.mapping if enrolment else {}).items()
+                if key.endswith(UNIT_KEY_SUFFIX)
+            },
             held=held,
             epsilon=card.epsilon,
             privacy_unit=card.person,

@@ -139,7 +139,7 @@ def test_glm_equals_statsmodels(study, formula, family):
     offset = np.log(POOLED.days) if family == "poisson" else None
     expected = sm.GLM.from_formula(
         formula, POOLED, family=getattr(sm.families, family.title())(), offset=offset
-    ).fit(tol=1e-13)
+    ).fit(tol=1e-13, use_t=family == "gaussian")
     fit, terms = (
         study.glm(formula + " + offset(log(days))" * (family == "poisson"), family),
         expected.params.index,

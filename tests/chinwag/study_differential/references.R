@@ -123,6 +123,14 @@ list_coefficients <- function(beta, se, suffix = "") {
   }, names(beta), beta, se)))
 }
 
+list_t_coefficients <- function(beta, se, df) {
+  names(beta) <- sub("(Intercept)", "intercept", names(beta), fixed = TRUE)
+  do.call(c, unname(Map(function(name, b, s) {
+    margin <- qt(0.975, df) * s
+    cells(name, coef = b, se = s, ci_low = b - margin, ci_high = b + margin, t = b / s, p = 2 * pt(-abs(b / s), df))
+  }, names(beta), beta, se)))
+}
+
 set_references <- function(rows, q) {
   for (name in names(q$references)) rows[[name]] <- relevel(factor(rows[[name]]), q$references[[name]])
   rows
@@ -152,6 +160,7 @@ fit_glm <- function(rows, q, groups) {
   if (q$is_robust) covariance <- sandwich(fit)
   if (!is.null(q$cluster)) covariance <- vcovCL(fit, rows[[q$cluster]], type = "HC1")
   statistics <- cells("", n = nrow(rows), df_resid = fit$df.residual, deviance = deviance(fit), events = sum(fit$y))
+  if (q$family == "gaussian" && !q$is_robust) return(c(list_t_coefficients(coef(fit), sqrt(diag(covariance)), fit$df.residual), statistics))
   c(list_coefficients(coef(fit), sqrt(diag(covariance))), statistics, if (q$family != "gaussian") count_events(rows, q, fit$y))
 }
 
