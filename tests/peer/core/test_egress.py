@@ -69,6 +69,7 @@ def test_paused_peer_sends_no_data_and_others_continue() -> None:
     assert not [pair for pair in count_sent_bytes(group, before) if pair[0] == paused.number]
     assert paused.node is not None
     assert [task["state"] for task in paused.node.status(paused.now())["tasks"]] == ["paused"]
+    assert [task["metric"] for task in paused.node.status(paused.now())["tasks"]] == ["accuracy"]
 
     group.tell(paused, ev.ResumeSharing())
     group.run(120.0, until=lambda: group.agree(group.hosts))

@@ -157,7 +157,7 @@ def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:
         "exchanges": participation.exchanges,
         "bytes_sent": participation.bytes_sent,
         "bytes_received": participation.bytes_received,
-        "metric": None if opened is None else opened.metric,
+        "metric": task.metric,
         "alone": None if opened is None else opened.alone,
         "now": scoring.now,
         "history": scoring.curve(),
