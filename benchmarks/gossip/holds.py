@@ -1,6 +1,6 @@
 """How often a device holds back sound updates, and the updates that a bad batch has spoiled.
 
-    python -m benchmarks.gossip.holds FIRST_TABLE END_TABLE
+    python -m benchmarks.gossip.holds FIRST_TABLE END_TABLE [--new-classes]
 
 The default network is trained by gossip in the event simulator, through a series of sound updates.
 The last site then appends wrong labels, as one batch or as a growing one. An update's cost is
@@ -10,6 +10,9 @@ measured on other rows of the same site, against the best earlier model, in poin
   four sites train, the others join, and all gain rows.
 - The histories use the tables of `sleepers.py`, whose sites have different classes or ranges. One
   of three sleeps while the others gain rows and a new class or range, and then wakes.
+- In the lessons, three sites share a table's classes, and the last then teaches one that nobody
+  had. These updates count whatever they cost. In a false lesson, it gives that label to ordinary
+  rows. `--new-classes` runs only these.
 """
 
 from __future__ import annotations
@@ -243,6 +246,28 @@ def list_updates(sites: Sequence[Site], sound: Sequence[Stage], n_rows: int) -> 
             kept.append(models[index][site])
 
 
+def list_lessons(n_rows: int) -> Iterator[Update]:
+    """Yield the updates of two sites after the third has taught a new class, rightly or wrongly."""
+    for name in (*TUNING_TABLES, *HELD_OUT_TABLES):
+        rows = load_table(name)
+        if rows.y.dtype.kind != "i":
+            continue
+        rows = rows.take(np.random.default_rng(0).permutation(len(rows)))
+        new_class = rows.y.max()
+        usual = np.flatnonzero(rows.y != new_class)
+        *own, spare = (rows.take(usual[k::N_SITES][:n_rows]) for k in range(N_SITES))
+        lessons = {
+            "lesson": rows.take(np.flatnonzero(rows.y == new_class)[:n_rows]),
+            "false lesson": Rows(spare.X, np.full(len(spare), new_class)),
+        }
+        before = dict(enumerate(own))
+        for kind, taught in lessons.items():
+            kept, newest = simulate(
+                draft_card(rows), [before, {**before, 2: pool([own[2], taught])}]
+            )
+            yield from (Update(kind, newest[k], own[k], spare, [kept[k]]) for k in (0, 1))
+
+
 def is_held(update: Update) -> bool:
     comparison = VersionComparison(split(update.rows), partial(fit_local_model, update.newest.task))
     versions = dict(enumerate(update.kept, 1))
@@ -255,7 +280,12 @@ def main() -> None:
     )
     parser.add_argument("first", type=int)
     parser.add_argument("end", type=int)
+    parser.add_argument("--new-classes", action="store_true")
     arguments = parser.parse_args()
+    for update in list_lessons(max(SITE_ROWS)):
+        print(f"{update.kind}: costs {measure_cost(update):.0f} points, held: {is_held(update)}")
+    if arguments.new_classes:
+        return
     sources = [("table", sites) for sites in islice(list_tables(), arguments.first, arguments.end)]
     sources += [("log", sites) for sites in list_logs()]
     sources += [("history", sites) for sites in list_histories()]

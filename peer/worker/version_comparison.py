@@ -10,6 +10,9 @@ site has too few test rows. The newest model is clearly worse if all of these ho
 The third condition spares sound updates, such as the arrival of a site that differs from this one.
 A small site's own regression is often far worse than a spoiled shared one, so a regression that
 loses ten points need not meet it.
+
+A model that has learned another device's fault raises some false alarms here, whereas one that
+lacks the class never does. Such rows do not count against it, up to a fifth of all rows.
 `benchmarks/gossip/holds.py` measures the rule.
 """
 
@@ -23,7 +26,7 @@ import numpy as np
 
 from ..core.jobs import VersionQuery, VersionVerdict
 from ..learning.encoded_dataset import Rows
-from ..learning.fitted_models import Model
+from ..learning.fitted_models import Classifier, Model
 from ..learning.stats.sufficient_statistics import Floats
 from ..learning.variants.local_trees import sample_rows
 from ..learning.variants.personalization import CrossValidation
@@ -36,6 +39,11 @@ LARGE_LOSS: Final = 0.1
 MIN_ROWS_FOR_LARGE_LOSS: Final = 80
 """The loss of R² that needs no local model, and the rows that it needs. A kept network can have
 memorized fewer rows, which doubled the false holds at sites with 30.
+"""
+
+MAX_NEW_CLASS_SHARE: Final = 0.2
+"""The share of the rows that a new class may take without counting as errors. A class that takes
+many more has been taught with wrong labels.
 """
 
 MAX_ROWS: Final = 2000
@@ -62,22 +70,30 @@ class VersionComparison:
         rivals = [version for version in scores if version >= query.first_rival]
         if not rivals:
             return VersionVerdict(scores, newest_score)
-        best = max(rivals, key=lambda version: (scores[version], version))
-        losses = (newest_errors - errors[best]) / spread
+        counted = {
+            version: _count_errors(newest, kept[version], self._rows, errors[version])
+            for version in rivals
+        }
+        best = max(
+            rivals, key=lambda version: ((counted[version] - errors[version]).mean(), version)
+        )
+        losses = (counted[best] - errors[best]) / spread
         # Where R² is negative, a point of it is next to nothing beside the errors.
         losses /= max(1.0, 1.0 - scores[best])
         loss = float(losses.mean())
         is_clear = loss > max(MIN_LOSS, STANDARD_ERRORS * float(losses.std()) / len(losses) ** 0.5)
         is_large = loss > LARGE_LOSS and len(losses) >= MIN_ROWS_FOR_LARGE_LOSS
         is_decided = query.is_confirmed or (is_large and not newest.task.is_classification)
-        is_worse = is_clear and (is_decided or self._is_below_local(newest))
+        is_worse = is_clear and (is_decided or self._is_below_local(newest, kept[best]))
         has_recovered = loss <= MIN_LOSS / 2
         return VersionVerdict(scores, newest_score, best, is_worse, has_recovered)
 
-    def _is_below_local(self, model: Model) -> bool:
+    def _is_below_local(self, newest: Model, rival: Model) -> bool:
         if not self._validation.is_possible:
             return True  # So few rows make no local model that could be preferred.
-        return bool(compute_errors(model, self._validation.rows).mean() > self._local_error)
+        rows = self._validation.rows
+        errors = _count_errors(newest, rival, rows, compute_errors(rival, rows))
+        return bool(errors.mean() > self._local_error)
 
     @cached_property
     def _rows(self) -> Rows:
@@ -96,6 +112,16 @@ class VersionComparison:
             lambda rows, _: self._fit_local(rows), compute_errors
         )
         return float(losses.mean())
+
+
+def _count_errors(newest: Model, rival: Model, rows: Rows, rival_errors: Floats) -> Floats:
+    """Return the errors of the `newest` model, without those of a class that the `rival` lacks."""
+    errors = compute_errors(newest, rows)
+    if not isinstance(rival, Classifier):
+        return errors
+    is_excused = ~rival.is_known[newest.predict(rows.X)] & (errors > rival_errors)
+    errors[np.flatnonzero(is_excused)[: int(MAX_NEW_CLASS_SHARE * len(rows))]] = 0.0
+    return errors
 
 
 def sample_present_rows(split: DatasetSplit) -> Rows:

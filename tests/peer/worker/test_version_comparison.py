@@ -7,8 +7,11 @@ import pytest
 
 from peer.core.jobs import VersionQuery
 from peer.learning.encoded_dataset import Rows
+from peer.learning.fitted_models import Linear
 from peer.worker.dataset_split import DatasetSplit
 from peer.worker.version_comparison import VersionComparison
+from protocol.cards.task_drafts import draft_task
+from protocol.cards.tasks import Column, Target
 
 
 def make_classifier(n_wrong):
@@ -43,6 +46,34 @@ def test_gradual_damage_is_measured_against_the_best_version_that_counts():
     assert (verdict.best, verdict.is_worse) == (2, True)
     verdict = judge(1000, [0, 0, 30, 60], 90, 20, first_rival=4)
     assert (verdict.best, verdict.is_worse) == (4, False)
+
+
+def make_leak_detector(n_alarms, *, knows_leaks=True):
+    """Return a model that calls the first `n_alarms` rows leaks. The feature is a row's number."""
+    task = draft_task((Column("row", False),), Target("state", ("ok", "leak")), "lda")
+    coef = np.array([[0.0], [-1.0]])
+    intercept = np.array([0.0, n_alarms - 0.5])
+    return Linear(task, np.zeros(1), {}, np.array([True, knows_leaks]), coef, intercept)
+
+
+@pytest.mark.parametrize(
+    ("n_alarms", "kept_knows_leaks", "is_worse"),
+    [
+        (200, [False], False),
+        (300, [False], True),
+        (80, [True], True),
+        (80, [True, False], True),
+    ],
+)
+def test_new_class_is_excused_up_to_a_fifth_of_the_rows(n_alarms, kept_knows_leaks, is_worse):
+    rows = Rows(np.arange(1000.0)[:, None], np.zeros(1000, dtype=np.int64))
+    comparison = VersionComparison(DatasetSplit(rows, rows, rows), lambda _: make_leak_detector(0))
+    kept = {
+        k: make_leak_detector(0, knows_leaks=each) for k, each in enumerate(kept_knows_leaks, 1)
+    }
+    verdict = comparison.judge(make_leak_detector(n_alarms), kept, VersionQuery(tuple(kept)))
+    assert verdict.is_worse == is_worse
+    assert verdict.newest_score == pytest.approx(1 - n_alarms / 1000)
 
 
 def test_confirmed_hold_does_not_end_merely_above_the_local_model():
