@@ -25,8 +25,13 @@ MIN_KEPT_FRACTION: Final = 0.1
 """Trees leave at least this part of a probability or a count, which keeps the log loss bounded."""
 
 HALF_WEIGHT_DISTANCE: Final = 0.25
-"""Distance from the own range, in widths of that range, at which a classifier's adapted and shared
-probabilities count equally.
+"""Distance from the own range, in widths of that range, at which the adapted and the shared
+model count equally.
+"""
+
+FADES: Final = "fades_to_shared"
+"""The entry of `Model.about` that marks a regressor which fades into the shared model. One that was
+stored without it keeps its correction at any distance.
 """
 
 TINY: Final = 1e-12
@@ -66,6 +71,13 @@ class Adaptation:
         """Move each value into the own range. Missing values stay missing."""
         return np.where(np.isnan(X), X, np.clip(X, *self.own_range))
 
+    def measure_distances(self, X: Floats) -> Floats:
+        """Return each row's distance (n, 1) from the own range, in half-weight distances."""
+        excess = np.where(np.isnan(X), 0.0, np.abs(X - self.clip(X)))
+        distance = (excess / (np.ptp(self.own_range, axis=0) + TINY)).max(axis=1, keepdims=True)
+        scaled: Floats = distance / HALF_WEIGHT_DISTANCE
+        return scaled
+
     def arrays(self) -> dict[str, Floats]:
         arrays = {"fill": self.base.fill, "own_range": self.own_range}
         for part, model in (("shared", self.shared), ("base", self.base)):
@@ -100,7 +112,7 @@ class Adaptation:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class AdaptedRegressor(Model):
-    """A regressor that follows the shared model's slope from the edge of the device's own range."""
+    """A regressor that fades into the shared model with the distance from the own range."""
 
     adaptation: Adaptation
 
@@ -112,13 +124,18 @@ class AdaptedRegressor(Model):
         if parts.local is not None:
             change = parts.local.trees.predict(build_tree_inputs(parts.base, X))
             predicted = parts.local.base_weight * predicted + change[:, 0]
+        shared: Floats = parts.shared.predict(X)
+        at_edge: Floats = parts.shared.predict(inside)
         if isinstance(parts.shared, LogLinear):  # Its predictions are positive, and multiply.
-            factor: Floats = (parts.shared.predict(X) + TINY) / (
-                parts.shared.predict(inside) + TINY
-            )
-            return factor * np.maximum(predicted, floor)
-        slope: Floats = parts.shared.predict(X) - parts.shared.predict(inside)
-        return predicted + slope
+            predicted = (shared + TINY) / (at_edge + TINY) * np.maximum(predicted, floor)
+        else:
+            predicted = predicted + (shared - at_edge)
+        if not self.about.get(FADES):
+            return predicted
+        # Any remaining weight shows in a number, so it falls faster than a classifier's.
+        weights = np.exp(-np.log(2.0) * np.square(parts.measure_distances(X)[:, 0]))
+        faded: Floats = weights * predicted + (1.0 - weights) * shared
+        return faded
 
     def arrays(self) -> dict[str, Floats]:
         return self.adaptation.arrays()
@@ -142,9 +159,7 @@ class AdaptedClassifier(Classifier):
         if parts.local is not None:
             change = parts.local.trees.predict(build_tree_inputs(parts.base, X))
             adapted = _move_probability(adapted, change, parts.local)
-        excess = np.where(np.isnan(X), 0.0, np.abs(X - inside))
-        distance = (excess / (np.ptp(parts.own_range, axis=0) + TINY)).max(axis=1, keepdims=True)
-        weight = 1.0 / (1.0 + np.square(distance / HALF_WEIGHT_DISTANCE))
+        weight = 1.0 / (1.0 + np.square(parts.measure_distances(X)))
         mixed = weight * adapted + (1.0 - weight) * parts.shared.predict_proba(X)
         return np.where(self.is_known, np.log(mixed), -np.inf)
 

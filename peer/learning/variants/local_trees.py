@@ -26,7 +26,7 @@ from ..learned_ranges import estimate_deviations
 from ..stats.sufficient_statistics import Floats
 from ..trees.extra_trees import combine_trees, grow_trees
 from ..trees.forest import NO_THRESHOLD
-from .adapted_models import TINY, Adaptation, LocalTrees, build_tree_inputs
+from .adapted_models import FADES, TINY, Adaptation, LocalTrees, build_tree_inputs
 from .personalization import find_seen_classes
 
 MIN_ROWS: Final = 20
@@ -115,9 +115,8 @@ def adapt_model(
     own_range = _find_own_range(shared, rows)
     if local is None and (base is shared or (own_range[1] == NO_THRESHOLD).all()):
         return None
-    return Adaptation(shared, base, own_range, local).build_model(
-        shared.about | {"variant": "auto"}
-    )
+    about = shared.about | {"variant": "auto", FADES: True}
+    return Adaptation(shared, base, own_range, local).build_model(about)
 
 
 def assign_blocks(rows: Rows) -> NDArray[np.intp]:

@@ -17,6 +17,7 @@ from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import kind_of
 from peer.learning.models.boosted import NO_TREE_NOTICE
 from peer.learning.trees.extra_trees import ExtraTrees, grow_trees
+from peer.learning.variants.adapted_models import FADES
 from peer.learning.variants.local_trees import MIN_OWN_WEIGHT, adapt_model, assign_blocks
 from peer.learning.variants.model_selection import ModelVariants
 from peer.learning.variants.tree_gain import measure_tree_gain
@@ -101,6 +102,18 @@ def test_range_that_only_the_others_know_is_kept(make_task):
     test = draw(heating, 500, 2)
     assert variants.get("best").score(test) < 0.0
     assert variants.get("auto").score(test) > variants.shared.score(test) - 0.1
+
+
+def test_regression_fades_into_the_shared_model_unless_it_was_stored_before(make_task):
+    variants = join(make_task(model="ridge"), draw(heating, 200, 0, 1.5), draw(heating, 900, 1))
+    auto = variants.get("auto")
+    earlier = replace(auto, about={k: v for k, v in auto.about.items() if k != FADES})
+    X = np.array([[2.5, 0.0], [-3.0, 0.0]])
+    shared = variants.shared.predict(X)
+    inside, outside = auto.predict(X) - shared
+    earlier_inside, earlier_outside = earlier.predict(X) - shared
+    assert inside == earlier_inside != 0.0
+    assert abs(outside) < 0.02 * abs(earlier_outside)
 
 
 def test_class_that_only_the_others_know_is_kept(make_task):
