@@ -14,7 +14,7 @@ from peer.client.forecast_tasks import load_forecast_task
 from peer.client.models import VARIANTS, ExportedModel, StoredModel, load_served_model
 from peer.client.raw_rows import RawRowEncoder
 from peer.client.task_lookup import describe_model_caveat, has_saved_task, load_saved_task
-from peer.client.training_rows import load_conventions, load_limits
+from peer.client.training_rows import find_task_names, load_conventions, load_predictor
 from peer.home.config import ConfigError, Home
 from peer.home.store import StoreError
 from peer.learning.embeddings import find_embedding
@@ -23,7 +23,6 @@ from peer.learning.errors import DataError
 from peer.learning.export.formats import EXPORT_FORMATS
 from peer.learning.fitted_models import Model
 from peer.learning.models.forecast import ForecastModel
-from peer.tabular.encoding.encoders import add_conventions
 from peer.text.cell_text import parse_float
 from peer.text.errors import ControlError
 from peer.text.shell_quoting import append_next_step
@@ -79,8 +78,9 @@ def load_model(
         model of text a list of texts or a frame with the text column. Their method
         `predict_unfamiliar` marks the inputs that resemble none of the classes. Where the command
         `predict` leaves a prediction empty, the estimator raises a ValueError, whose attribute
-        `rows` has the positions of those rows. `model_version_` names the kept model that is
-        pinned or served under a hold, and is None for the newest model.
+        `rows` has the positions of those rows. `model_variant_` and `model_epoch_` name the model.
+        `model_version_` names the kept model that is pinned or served under a hold, and is None for
+        the newest model.
 
     Raises
     ------
@@ -122,34 +122,31 @@ def _wrap(
     encoder: str | Path | None,
     keep_outliers: Sequence[str],
 ) -> Any:
-    model = stored.model
-    task = model.task
+    task = stored.model.task
     embedding = find_embedding(task)
     if embedding is None and encoder is not None:
         raise ValueError(f"{task.name} has no encoder")
-    if isinstance(model, ForecastModel):
-        return GossipForecaster()._load_exported(model)
-    limits = load_limits(
-        stored, [keep_outliers] if isinstance(keep_outliers, str) else keep_outliers
-    )
+    if isinstance(stored.model, ForecastModel):
+        return GossipForecaster()._load_exported(stored.model)
+    kept = [keep_outliers] if isinstance(keep_outliers, str) else keep_outliers
+    predictor = load_predictor(stored, kept)
+    model = predictor.models[0]
     if isinstance(stored, StoredModel) and stored.conventions is not None:
         # An estimator may be pickled and passed on, so it must not hold the unlisted categories or
         # the extremes.
-        words = OwnValues(missing_words=stored.conventions.missing_words)
-        public = stored.conventions._replace(unlisted={}, own_values=words)
+        own = stored.conventions.own_values or OwnValues()
+        own = OwnValues(confirmed=own.confirmed, missing_words=own.missing_words)
+        public = stored.conventions._replace(unlisted={}, own_values=own)
         stored = replace(stored, conventions=public)
     conventions = load_conventions(stored)
-    raw_encoder = RawRowEncoder(
-        model,
-        add_conventions({}, conventions, model),
-        add_conventions(stored.mapping, conventions, model),
-    )
+    plain = load_predictor(replace(stored, mapping={}), find_task_names(stored, kept))
+    raw_encoder = RawRowEncoder(model, plain.reading, load_predictor(stored, kept).reading)
     peers = model.about.get("peers") or 1
     targets = []
     if isinstance(stored, StoredModel):
         conventions = stored.conventions
         peers = stored.result.facts["peers"]
-        targets = [each for each in stored.per_target if each.task.does == task.does]
+        targets = [each for each in predictor.models if each.task.does == task.does]
         caveat = describe_model_caveat(stored.saved, stored.task_id, stored.task)
         for warning in filter(None, (caveat, stored.fallback_note)):
             warn_caller(warning)
@@ -166,8 +163,10 @@ def _wrap(
     if any(column.source is not None for column in task.columns):
         estimator._reader = FrameReader(task.columns, {}, conventions=conventions, model=model)
     estimator._raw_encoder = raw_encoder
-    estimator.model_version_ = model.about.get("model_version")
-    estimator._input_limits = dict(limits)
+    estimator.model_variant_ = stored.variant
+    estimator.model_epoch_ = stored.epoch
+    estimator.model_version_ = stored.version
+    estimator._input_limits = dict(predictor.limits)
     if embedding is not None:
         from .media_inputs import MediaInputs
 

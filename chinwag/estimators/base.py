@@ -34,7 +34,12 @@ from peer.learning.export.formats import (
 )
 from peer.learning.export.to_sklearn import UNLISTED_CATEGORY
 from peer.learning.fitted_models import Model
-from peer.learning.input_limits import INPUT_LIMITS, find_input_limits, summarize_own_values
+from peer.learning.input_limits import (
+    INPUT_LIMITS,
+    add_own_sides,
+    find_input_limits,
+    summarize_own_values,
+)
 from peer.learning.local_statistics import converge_locally, layout
 from peer.learning.models import fit
 from peer.learning.models.boosted import BoostedModel, compute_gain_importance
@@ -423,7 +428,9 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         )
         if not is_partial:
             self._number_conventions = learn_feature_conventions(card.columns, rows.X)
-            self._input_limits = find_input_limits(self.model_, summarize_own_values(card, ordered))
+            own = summarize_own_values(card, ordered)
+            self._input_limits = find_input_limits(self.model_, own)
+            self.model_ = add_own_sides(self.model_, own)
         if self._get_variant() == "auto":  # The other variants of a local fit are that fit itself.
             self.model_ = adapt_model(self.model_, self.model_, ordered) or self.model_
 

@@ -15,7 +15,7 @@ from peer.drafting.model_choice import AUTO_MODEL, NEURAL_NETWORKS
 from peer.learning.encoded_dataset import MAX_VALUE
 from peer.learning.errors import DataError
 from peer.learning.fitted_models import Model
-from peer.learning.input_limits import LimitCheck, find_input_limits
+from peer.learning.input_limits import find_input_limits
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.io.memory_source import MemorySource
 from peer.tabular.io.table import read_table
@@ -26,6 +26,7 @@ from peer.tabular.refused_rows import RefusedRows
 from peer.tabular.train_test_split_keys import SAMPLE_ROWS, find_time_axis
 from peer.text.formatting import plural
 from peer.text.shell_quoting import append_next_step
+from peer.worker.predictor import PredictionRun, Predictor
 from protocol.cards.tasks import Column
 from protocol.model_registry import KINDS, ModelKind
 
@@ -182,48 +183,60 @@ class InputValidationMixin:
         """
         check_is_fitted(self, "model_")
         refused = RefusedRows(lambda column: f"pass keep_outliers=[{column!r}] to load_model")
-        features = self._encode_for_predict(X, refused)
-        if isinstance(self.model_, Model):
-            limits = getattr(self, "_input_limits", None)
-            if limits is None:
-                limits = find_input_limits(self.model_)
-            check = LimitCheck(self.model_.task, limits)
-            refused.add_beyond_limits(check, range(1, len(features) + 1), features)
+        if not isinstance(self.model_, Model):
+            return self._validate_columns(X)
+        run = PredictionRun(self._build_predictor(), refused)
+        features = self._encode_for_predict(X, run)
+        run.judge(range(1, len(features) + 1), features)
+        notes = refused.describe(lambda number: f"row {number} of X")
         if refused.error is None:
+            for note in notes:
+                warn_caller(note, UserWarning)
             return features
         # A model from `load_model` is the device's served one, and gives the device's verdict.
         if hasattr(self, "_raw_encoder"):
-            notes = " ".join(refused.describe(lambda number: f"row {number} of X"))
             rows = sorted(number - 1 for number in refused.lines)
-            raise UnpredictableRows(append_next_step(notes, refused.error.next), rows)
+            raise UnpredictableRows(append_next_step(" ".join(notes), refused.error.next), rows)
         rows_text = plural(len(refused.lines), "row")
         warn_caller(
             f"{refused.error.sentence} The predictions of {rows_text} are unreliable.", UserWarning
         )
         return features
 
-    def _encode_for_predict(self, X: Any, refused: RefusedRows) -> Any:
+    def _build_predictor(self) -> Predictor:
+        """Return the predictor of a built-in model. Only a loaded one has a reading of its own."""
+        limits = getattr(self, "_input_limits", None)
+        if limits is None:
+            limits = find_input_limits(self.model_)
+        encoder: RawRowEncoder | None = getattr(self, "_raw_encoder", None)
+        models = getattr(self, "target_models_", [self.model_])
+        return Predictor(models, encoder.conventions if encoder else {}, limits)
+
+    def _encode_for_predict(self, X: Any, run: PredictionRun) -> Any:
+        refused = run.refused
         media = getattr(self, "_media_inputs", None)
         features = self._encode_raw_rows(X, refused) if media is None else media.encode(X)
         if features is not None:
             return features
         if self._selects_columns:
             X = self._select_columns(X)
-        features = self._validate_input(
-            pop_site_column(X, getattr(self, "_site_column", None))[0], is_first=False
-        )
+        features = self._validate_columns(X)
         encoder: RawRowEncoder | None = getattr(self, "_raw_encoder", None)
         if self._is_categorical():
             features = inmemory.encode_categories(features, self.model_.words())
         elif encoder is not None:
             if (np.abs(features) > MAX_VALUE).any():
                 self._read_cells(encoder, X, refused)
-            features, notes = encoder.remove_codes(features)
+            features, notes = run.remove_codes(range(1, len(features) + 1), features)
             for note in notes:
                 warn_caller(note, UserWarning)
         if encoder is not None and _may_lack_inputs(encoder.model.task.columns, features):
             self._read_cells(encoder, X, refused)
         return features
+
+    def _validate_columns(self, X: Any) -> Any:
+        X, _ = pop_site_column(X, getattr(self, "_site_column", None))
+        return self._validate_input(X, is_first=False)
 
     def _read_cells(self, encoder: RawRowEncoder, X: Any, refused: RefusedRows) -> None:
         """Refuse the rows of X, which has the model's inputs as its columns, that lack all of them

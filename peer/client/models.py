@@ -60,6 +60,8 @@ class StoredModel:
     """The note that says what is served while the training file cannot be used."""
     kept: KeptModel | None = None
     """The kept model that is served instead of the newest, if any."""
+    stored_epoch: int | None = None
+    """The epoch on which a stored variant builds, which may not be the newest."""
 
     @property
     def version(self) -> int | None:
@@ -71,14 +73,28 @@ class StoredModel:
 
     @property
     def epoch(self) -> int | None:
-        return self.result.epoch.number
+        return self.result.epoch.number if self.stored_epoch is None else self.stored_epoch
+
+    @property
+    def has_joint_model(self) -> bool:
+        from .task_lookup import has_joint_model
+
+        return self.kept is not None or has_joint_model(self.saved, self.task_id)
+
+    @property
+    def variant(self) -> str:
+        """The name of the model that answers. It is "shared" only if others have contributed."""
+        from ..core.model_jobs import name_variant
+
+        variant = self.model.about.get("variant", "shared")
+        return name_variant(variant, has_joint_model=self.has_joint_model)
 
     def about(self) -> str:
         """Describe the model's task, peer count, row count and epoch in one line."""
         origin = _describe_origin(self.model)
         if self.kept is not None:
             origin += f", version {self.version}"
-        elif self.result.part != "weights":  # Weights belong to a training run, which spans epochs.
+        else:
             origin += f", epoch {self.epoch}"
         return f"{self.task.name} ({self.task.model}), {origin}{_describe_variant(self.model)}"
 
@@ -106,6 +122,15 @@ class ExportedModel:
     model: Model
     path: Path
     mapping: dict[str, str]
+    per_target: tuple[Model, ...] = ()
+
+    @property
+    def variant(self) -> str:
+        return str(self.model.about.get("variant", "shared"))
+
+    @property
+    def version(self) -> int | None:
+        return self.model.about.get("model_version")
 
     @property
     def task(self) -> Task:
@@ -117,7 +142,7 @@ class ExportedModel:
 
     @property
     def epoch(self) -> int | None:
-        return None
+        return self.model.about.get("epoch")
 
     def about(self) -> str:
         """Describe the model's task and source file in one line."""
@@ -177,7 +202,15 @@ class _SharedResult:
         if self.total is not None:
             arrays |= self.total.to_arrays()
         version = None if self.kept is None else self.kept.version
-        return ServedTask(self.task_id, self.task, self.saved, self.table, arrays, version)
+        return ServedTask(
+            self.task_id,
+            self.task,
+            self.saved,
+            self.table,
+            arrays,
+            version,
+            self.result.epoch.number,
+        )
 
 
 def _describe_origin(model: Model) -> str:
@@ -232,9 +265,13 @@ def load_served_model(home: Path, name: str | None, use: str | None = None) -> S
     from ..core.model_jobs import Serving
     from ..home.served_files import describe_fallback
     from .served_models import obtain_served_model
+    from .task_lookup import has_joint_model
 
     shared = _load_shared_result(home, name, use)
     task = shared.task
+    has_variants = task.has_target and task.forecast is None
+    if use == "local" and not has_variants and not has_joint_model(shared.saved, shared.task_id):
+        use = "shared"  # The task's only model is still a local one.
     serving: dict[str, Any] = shared.table.serving | {"use": use or shared.table.variant}
     if use in (None, "shared") and Serving(**serving).is_plain(task):
         return _add_conventions(home, shared, _fit_shared(home, shared))
@@ -245,7 +282,9 @@ def load_served_model(home: Path, name: str | None, use: str | None = None) -> S
     served, index = obtain_served_model(home, shared.to_served_task())
     stored = shared.with_models(target.model for target in served.targets.values())
     note = index.problem and describe_fallback(index.variant, index.problem)
-    return replace(stored, conventions=served.conventions, fallback_note=note)
+    return replace(
+        stored, conventions=served.conventions, fallback_note=note, stored_epoch=index.epoch
+    )
 
 
 def store_chosen_model(home: Path, name: str) -> None:

@@ -40,6 +40,7 @@ class ServedTask(NamedTuple):
     table: TaskTable
     arrays: Arrays
     version: int | None = None
+    epoch: int | None = None
 
     def observe_basis(self) -> Basis:
         serving = Serving(**self.table.serving)
@@ -64,7 +65,7 @@ def obtain_served_model(home: Path, wanted: ServedTask) -> tuple[ServedModel, Se
     first_revision = [wanted.task_id, *TaskLineage(wanted.saved).list_former(wanted.task_id)][-1]
     peer = load_identity(Home(home)).peer
     settings = build_open_settings(wanted.table, peer, first_revision, home)
-    job = RenewModel(wanted.saved.tasks[wanted.task_id].card, basis, settings)
+    job = RenewModel(wanted.saved.tasks[wanted.task_id].card, basis, settings, epoch=wanted.epoch)
     return renew_model(home, wanted.task_id, job, wanted.arrays)
 
 

@@ -197,18 +197,23 @@ def describe_local_model(name: str) -> str:
     return f"This is a local model, trained on one device's rows alone: {name} has no joint model here. See chinwag status."
 
 
+def has_joint_model(saved: Saved, task_id: TaskId) -> bool:
+    """Return True if another device has contributed to the stored model of a revision."""
+    from protocol.cards.tasks import open_built_in_task
+
+    from ..core.tasks.serving.serving_revision import RevisionState
+
+    task = open_built_in_task(saved.tasks[task_id].card)
+    return RevisionState.from_saved(saved, task_id, task).has_joint_model
+
+
 def describe_model_caveat(saved: Saved, task_id: TaskId, task: Task) -> str | None:
     """Return a warning if a stored model was trained only on local data or belongs to an earlier
     task revision, or None otherwise.
     """
-    from protocol.cards.tasks import open_built_in_task
-
     from ..core.tasks.revisions import TaskLineage
-    from ..core.tasks.serving.serving_revision import RevisionState
 
-    # The model of a single target has a `task` of its own, which expects other results.
-    whole = open_built_in_task(saved.tasks[task_id].card)
-    if not RevisionState.from_saved(saved, task_id, whole).has_joint_model:
+    if not has_joint_model(saved, task_id):
         return describe_local_model(task.name)
     if TaskLineage(saved).is_superseded(task_id):
         earlier = "revision or cluster" if task.cluster else "revision"

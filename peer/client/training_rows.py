@@ -22,13 +22,12 @@ from ..learning.errors import DataError
 from ..learning.export.formats import read_missing_words, read_number_formats
 from ..learning.fitted_models import Classifier
 from ..learning.holdout import Hashes, hash_columns
-from ..learning.input_limits import InputLimits, find_input_limits, lift_limits
 from ..learning.metrics import get_positive_class
 from ..learning.stats.sufficient_statistics import Floats, get_clipping_bounds
 from ..learning.validation import list_odds_ratios, validate_risks
 from ..tabular.dates.date_coverage import DateRange
-from ..tabular.encoding.encoders import add_conventions
 from ..text.errors import ControlError
+from ..worker.predictor import Predictor
 from ..worker.remembered_headers import restore_header
 from .models import ExportedModel, StoredModel, load_own_split, load_stored_model
 
@@ -50,22 +49,22 @@ def restore_input_header(home: Path, loaded: StoredModel | ExportedModel, source
     return restore_header(home, source, dataset.name)
 
 
-def build_input_mapping(loaded: StoredModel | ExportedModel) -> dict[str, str]:
-    """Return the column mapping for new rows, which also states how the training rows wrote their
-    dates and numbers.
+def load_predictor(
+    loaded: StoredModel | ExportedModel, keep_outliers: Sequence[str] = ()
+) -> Predictor:
+    """Return the predictor of this device's files. The columns `keep_outliers`, which may have the
+    device's own names, have no limits. Raises DataError if the model lacks one of them.
     """
-    return add_conventions(loaded.mapping, load_conventions(loaded), loaded.model)
+    models = loaded.per_target or [loaded.model]
+    predictor = Predictor.build(models, load_conventions(loaded), loaded.mapping)
+    return predictor.keep_outliers(find_task_names(loaded, keep_outliers))
 
 
-def load_limits(loaded: StoredModel | ExportedModel, keep_outliers: Sequence[str]) -> InputLimits:
-    """Return the limits beyond which a row gets no prediction. The columns `keep_outliers` have
-    none. Raises DataError if the model lacks one of them.
-    """
-    conventions = load_conventions(loaded)
-    limits = find_input_limits(loaded.model, conventions.own_values if conventions else None)
-    names = {local: name for name, local in loaded.mapping.items()}
-    kept = [name if name in limits else names.get(name, name) for name in keep_outliers]
-    return lift_limits(loaded.task, limits, kept)
+def find_task_names(loaded: StoredModel | ExportedModel, names: Sequence[str]) -> list[str]:
+    """Return the task's names of columns, which may be given by this device's names."""
+    in_task = {local: name for name, local in loaded.mapping.items()}
+    in_task |= {column.name: column.name for column in loaded.task.columns}
+    return [in_task.get(name, name) for name in names]
 
 
 def load_conventions(loaded: StoredModel | ExportedModel) -> InputConventions | None:

@@ -4,17 +4,23 @@ export.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from msgspec import UNSET, Struct, UnsetType
 
 from protocol.cards.tasks import Task
 
+from ..learning.encoded_dataset import InputConventions
+from ..text.errors import ControlError, Exit
 from .jobs import Job, JobResult
 
 Values = Mapping[str, str | float | None]
 """Values entered by the user, keyed by source column name."""
+
+REFUSAL: Final = "The row has no input, or a value that is unreadable or unlike all that the model has learned from."
+"""The refusal that names no value, which may be one of this device's own."""
 
 
 class Serving(Struct, frozen=True):
@@ -36,6 +42,23 @@ class Serving(Struct, frozen=True):
         be read, and keeps its numbers if the rules agree on it.
         """
         return digest if self.use in ("shared", "local") else f"{digest} rules 2"
+
+
+def name_variant(variant: str, *, has_joint_model: bool) -> str:
+    """Return the name under which a variant answers. Until a joint model exists, the place of the
+    shared one is taken by a model of this device's rows.
+    """
+    return "local" if variant == "shared" and not has_joint_model else variant
+
+
+def explain_missing_joint_model(name: str) -> ControlError:
+    """Return the refusal to hand out a model of this device's rows in place of the shared one."""
+    command = shlex.join(["chinwag", "task", "wait", name])
+    return ControlError(
+        f"{name} has no joint model on this device yet.",
+        f"{command}   or choose the model of this device's rows by its name, local",
+        Exit.FAILED,
+    )
 
 
 class ModelQuery[R: JobResult](Job[R], frozen=True, kw_only=True):
@@ -105,8 +128,10 @@ class RowPredicted(JobResult, frozen=True):
 
     `imputed` names the inputs that the row lacks, and `has_inputs` is False if it lacks all.
     `is_doubtful` is True if a note concerns the row's values, or the row is unfamiliar. If the row
-    cannot be predicted, `refusal` says why, and the predictions are empty. Here and in the other
-    results, `model_version` names a kept model that is served instead of the newest.
+    cannot be predicted, `refusal` says why, and the predictions are empty. A row that `is_distant`
+    is answered although a value lies beyond the training rows. Here and in the other results,
+    `epoch` is that of the model, and `model_version` names a kept one that is served instead of the
+    newest.
     """
 
     variant: str
@@ -117,7 +142,9 @@ class RowPredicted(JobResult, frozen=True):
     imputed: Sequence[str] = ()
     has_inputs: bool = True
     is_doubtful: bool = False
+    is_distant: bool = False
     refusal: str | None = None
+    epoch: int | None = None
     model_version: int | UnsetType = UNSET
 
 
@@ -129,13 +156,14 @@ class PredictRow(ModelQuery[RowPredicted], frozen=True):
 
 
 class RowsPredicted(JobResult, frozen=True):
-    """The predictions for several entered rows, in their order."""
+    """The predictions for several entered rows, in their order, and the notes on them all."""
 
     rows: list[RowPredicted]
+    notes: Sequence[str] = ()
 
 
 class PredictRows(ModelQuery[RowsPredicted], frozen=True):
-    """Predict several entered rows, each as `PredictRow` would."""
+    """Predict several entered rows, as the rows of one file."""
 
     rows: Sequence[Values]
     keep_outliers: Sequence[str] = ()
@@ -143,7 +171,7 @@ class PredictRows(ModelQuery[RowsPredicted], frozen=True):
 
 class NewestPredicted(JobResult, frozen=True):
     """The prediction for the last of a log's `n_rows` rows with inputs, or None if the later rows
-    rule it out. `margin` and the last three fields are the model's, and hold for later rows.
+    rule it out. `margin` and the last two fields are the model's, and hold for later rows.
     `peer.tabular.series.newest_row` explains the times.
     """
 
@@ -155,8 +183,7 @@ class NewestPredicted(JobResult, frozen=True):
     has_zone: bool = False
     row_at: float | None = None
     imputed_margins: Mapping[str, float] = {}
-    limits: Mapping[str, tuple[float, ...]] = {}
-    missing_words: Mapping[str, str] = {}
+    conventions: InputConventions | None = None
 
 
 class PredictNewest(ModelQuery[NewestPredicted], frozen=True):
@@ -176,6 +203,7 @@ class FilePredicted(JobResult, frozen=True):
     rows: int
     notes: list[str]
     refused: int = 0
+    epoch: int | None = None
     model_version: int | UnsetType = UNSET
 
 
@@ -201,14 +229,15 @@ class ModelExported(JobResult, frozen=True):
     """The model variant that was written."""
 
     variant: str
+    epoch: int | None = None
     model_version: int | UnsetType = UNSET
 
 
 class ExportModel(ModelQuery[ModelExported], frozen=True):
     """Write the served model to `out`. `count` replaces the numbers of devices and rows in its
-    model card.
+    model card, and names the model there.
     """
 
     format: str
     out: str
-    count: Mapping[str, float | bool]
+    count: Mapping[str, float | str | None]

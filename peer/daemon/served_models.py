@@ -66,6 +66,7 @@ class ServingInputs(NamedTuple):
     is_training: bool = False
     version: int | None = None
     has_ended: bool = False
+    epoch: int | None = None
 
 
 class _Read(NamedTuple):
@@ -167,7 +168,7 @@ class ServedModels:
                 is_quiet = state.next_renewal < self._clock() - MAX_PAUSE_S
                 with_report = is_quiet and not inputs.is_training
                 job = msgspec.structs.replace(
-                    job, is_interim=inputs.is_training, with_report=with_report
+                    job, is_interim=inputs.is_training, with_report=with_report, epoch=inputs.epoch
                 )
                 await self._renew(state, Train(task, job, inputs.arrays))
                 state.is_interim = inputs.is_training

@@ -45,8 +45,16 @@ from ..core.jobs import (
     TrainSecurely,
     UpdateWeights,
 )
-from ..core.model_jobs import DescribeForm, UseModel
+from ..core.model_jobs import (
+    DescribeForm,
+    PredictFile,
+    PredictNewest,
+    PredictRow,
+    PredictRows,
+    UseModel,
+)
 from ..core.vertical.jobs import VerticalJob
+from ..tabular.io.source_spec import stat_source
 from ..text.errors import Exit
 from ..worker.free_memory import release_free_memory
 from ..worker.requests import EarlierRead, OpenRows, RenewModel
@@ -69,6 +77,12 @@ JOB_LIMIT_S: Final[Mapping[type, float]] = {
 DEFAULT_JOB_LIMIT_S: Final = 600.0
 """Timeout in seconds of all other jobs. Reading 256 MiB takes one minute on a laptop and ten on the
 smallest device that can hold it.
+"""
+
+PREDICTION_LIMIT_S: Final = 10.0
+SLOWEST_READ_BYTES_PER_S: Final = 400_000
+"""Timeout in seconds of the first attempt at a prediction from a stored model, which takes
+milliseconds, and the pace at which a file extends it. A new worker then tries without this limit.
 """
 
 CLOSE_S: Final = 0.5
@@ -139,6 +153,17 @@ class _CannotStart(Exception):
 def _get_kind(job: Job[JobResult]) -> type:
     """Return the type by which a job is limited and named. For a model, it is that of the query."""
     return type(job.query if isinstance(job, UseModel) else job)
+
+
+def _find_first_limit_s(job: Job[JobResult]) -> float | None:
+    """Return the time after which a worker is taken to hang in a prediction, or None."""
+    query = job.query if isinstance(job, UseModel) and job.is_stored else None
+    if isinstance(query, PredictRow | PredictRows):
+        return PREDICTION_LIMIT_S
+    if not isinstance(query, PredictFile | PredictNewest):
+        return None
+    stamp = stat_source(query.source) if query.source else None
+    return PREDICTION_LIMIT_S + (stamp[1] if stamp else 0) / SLOWEST_READ_BYTES_PER_S
 
 
 def _needs_opened_rows(job: Job[JobResult]) -> bool:
@@ -255,12 +280,16 @@ class Trainer:
         name = _get_kind(request.job).__name__
         async with self._lock:
             exit_detail, is_memory_short = "", False
-            for _ in range(ATTEMPTS):
+            for attempt in range(ATTEMPTS):
+                timeout = asyncio.timeout(None if attempt else _find_first_limit_s(request.job))
                 try:
-                    await self._start()
-                    return await self._execute(request)
+                    async with timeout:
+                        await self._start()
+                        return await self._execute(request)
                 except TimeoutError:
                     await self._stop_worker(is_killed=True)
+                    if timeout.expired():
+                        continue
                     limit_s = self._get_limit_s(request.job)
                     message = f"The job {name} took more than {limit_s:,.0f} s and was stopped."
                     return request.answer(JobFailed(message))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from typing import Any, Final, cast
+from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
@@ -32,6 +32,7 @@ from ..core.model_jobs import (
     RowsPredicted,
     Serving,
     UseModel,
+    name_variant,
 )
 from ..core.node import Node
 from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
@@ -42,7 +43,7 @@ from ..core.tasks.serving.model_history import KeptModel
 from ..core.tasks.serving.serving_revision import find_serving_revision
 from ..home.config import Home, TaskTable
 from ..home.datasets import DatasetRegistry
-from ..home.served_files import RowsVersion, describe_fallback
+from ..home.served_files import RowsVersion, ServedIndex, describe_fallback
 from ..home.uploads import is_upload
 from ..learning.embeddings import find_embedding
 from ..learning.score_fields import choose_positive_class
@@ -73,6 +74,14 @@ FILE_CHANGED: Final = explain_wait(Wait(WaitCause.FILE_CHANGED), Subject("", b""
 EARLIER_REVISION_NOTE: Final = "This is the model of an earlier revision, because this device has no joint model of the current one."
 
 Publish = Callable[[str, Mapping[str, Any]], None]
+
+
+class _Origin(NamedTuple):
+    """The shared model on which an answer builds. `version` names a kept one."""
+
+    is_joint: bool
+    epoch: int | None
+    version: int | None
 
 
 class TrainerJobs:
@@ -261,7 +270,8 @@ class TrainerJobs:
         """Answer a query with a task's current model, or return None if there is no model yet.
 
         An export, and the published answer to a row that others chose, can reveal the rows behind a
-        model. They come from the shared one, unless the owner has chosen another by name.
+        model. They come from the shared one, unless the owner has chosen another by name. There
+        is then no model until a joint one exists, unless this device is alone in its network.
         """
         needs_rows = isinstance(query, CompareVariants | ReviewModel)
         newest = task
@@ -287,7 +297,10 @@ class TrainerJobs:
             index = None  # A hold has begun or ended during the renewal.
         choice = self._sources.table(task, self.find_name(task)).serving
         serving = Serving(**(choice | {"use": "shared"} if is_replaced else choice))
-        asked = self._count_kept_model(task, query)
+        origin = self._find_origin(task, None if is_replaced else index)
+        if is_outgoing and serving.use == "shared" and not origin.is_joint and self._has_members():
+            return None
+        asked = self._identify_export(task, query, origin, serving)
         job = UseModel(self._node.card(task), serving, asked, is_stored=index is not None)
         request = Train(task, job, arrays)
         if isinstance(query, PredictNewest):
@@ -299,7 +312,30 @@ class TrainerJobs:
             notes.append(EARLIER_REVISION_NOTE)
         if index and index.problem and not is_replaced:
             notes.append(describe_fallback(index.variant, index.problem))
-        return cast("R | JobFailed", _annotate(response.result, notes, version))
+        return cast("R | JobFailed", _annotate(response.result, notes, origin))
+
+    def _find_origin(self, task: TaskId, index: ServedIndex | None = None) -> _Origin:
+        """Identify the shared model behind an answer, which may come from a stored variant."""
+        revisions = self._node.list_revisions(task)
+        if not revisions:
+            return _Origin(False, None, None)
+        served = find_serving_revision(revisions)
+        participation = self._node.participations[served.task_id]
+        if (kept := participation.versions.served) is not None:
+            result = participation.versions.history.get_result(kept)
+            return _Origin(True, result.epoch.number, kept.version)
+        latest = served.weights or served.statistics
+        epoch = None if latest is None else latest.epoch.number
+        # The plain shared model always follows from the newest arrays.
+        if index and index.epoch is not None and not index.basis.serving.is_plain(served.task):
+            epoch = index.epoch
+        weights = participation.gossip_weights
+        is_local = weights is not None and weights.served.is_local
+        return _Origin(served.has_joint_model and not is_local, epoch, None)
+
+    def _has_members(self) -> bool:
+        """Return True if another device is known, with which a joint model could be trained."""
+        return bool(self._node.peers(self._clock.now()))
 
     def _is_shared_plain(self, task_id: TaskId, table: TaskTable) -> bool:
         """Return True if the shared model follows from its arrays, under the owner's settings."""
@@ -307,13 +343,19 @@ class TrainerJobs:
         serving = msgspec.structs.replace(Serving(**table.serving), use="shared")
         return task is not None and serving.is_plain(task)
 
-    def _count_kept_model(self, task: TaskId, query: ModelQuery[Any]) -> ModelQuery[Any]:
-        """Give the export of a kept model its own numbers of devices and rows, and its version."""
-        kept = self._get_kept_model(task)
-        if kept is None or not isinstance(query, ExportModel):
+    def _identify_export(
+        self, task: TaskId, query: ModelQuery[Any], origin: _Origin, serving: Serving
+    ) -> ModelQuery[Any]:
+        """Let an export name its model. A kept one has its own numbers of devices and rows."""
+        if not isinstance(query, ExportModel):
             return query
-        count = {"peers": float(kept.count.peers), "rows": kept.count.rows}
-        fields = {**count, **kept.count.to_flags(), "model_version": kept.version}
+        fields: dict[str, float | str | None] = {**query.count, "epoch": origin.epoch}
+        if serving.use == "shared" and not origin.is_joint:
+            fields["variant"] = "local"
+        if (kept := self._get_kept_model(task)) is not None:
+            count = {"peers": float(kept.count.peers), "rows": kept.count.rows}
+            fields = {**count, **kept.count.to_flags(), "epoch": origin.epoch}
+            fields["model_version"] = kept.version
         return msgspec.structs.replace(query, count=fields)
 
     def _find_served_task(self, task: TaskId) -> TaskId:
@@ -339,8 +381,9 @@ class TrainerJobs:
         has_ended = participation.sharing.has_ended(self._clock.now())
         is_learning = participation.sharing.is_allowed and not has_ended
         card = self._node.card(task_id)
+        epoch = self._find_origin(task_id).epoch
         inputs = ServingInputs(
-            card, table, settings, arrays, is_media, is_learning, has_ended=has_ended
+            card, table, settings, arrays, is_media, is_learning, has_ended=has_ended, epoch=epoch
         )
         weights = participation.gossip_weights
         if weights is None or weights.result is None:
@@ -529,18 +572,23 @@ class TrainerJobs:
         }
 
 
-def _annotate(result: JobResult, notes: list[str], version: int | None) -> JobResult:
-    """Add notes on the model to the answer to a query, and the version of a kept model."""
+def _annotate(result: JobResult, notes: list[str], origin: _Origin) -> JobResult:
+    """Add notes on the model to the answer to a query, and name that model."""
     if isinstance(result, RowsPredicted):
-        rows = [_annotate(row, notes, version) for row in result.rows]
+        rows = [_annotate(row, notes, origin) for row in result.rows]
         return msgspec.structs.replace(result, rows=rows)
     if isinstance(result, NewestPredicted) and result.row is not None:
-        return msgspec.structs.replace(result, row=_annotate(result.row, [], version))
+        return msgspec.structs.replace(result, row=_annotate(result.row, [], origin))
     if isinstance(result, RowPredicted | FilePredicted):
         result = msgspec.structs.replace(result, notes=[*notes, *result.notes])
-    if isinstance(result, RowPredicted | FilePredicted | ModelExported) and version is not None:
-        return msgspec.structs.replace(result, model_version=version)
-    return result
+    if not isinstance(result, RowPredicted | FilePredicted | ModelExported):
+        return result
+    return msgspec.structs.replace(
+        result,
+        variant=name_variant(result.variant, has_joint_model=origin.is_joint),
+        epoch=origin.epoch,
+        model_version=origin.version or msgspec.UNSET,
+    )
 
 
 def _needs_another_read(response: Trained) -> bool:

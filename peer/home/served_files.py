@@ -89,7 +89,8 @@ class ServedIndex(msgspec.Struct, frozen=True):
     """The description of a stored model. `variant` names the one that the first target serves.
 
     `problem` says why the data file could not be used for `basis`, so that the model is older.
-    `gain` is the last comparison with the variant `auto`.
+    `gain` is the last comparison with the variant `auto`. `epoch` is that of the shared model on
+    which it builds.
     """
 
     basis: Basis
@@ -97,6 +98,7 @@ class ServedIndex(msgspec.Struct, frozen=True):
     problem: str | None = None
     gain: TreeGain | None = None
     checksum: str = BLANK_CHECKSUM
+    epoch: int | None = None
 
 
 def hash_shared_model(arrays: Arrays) -> str:

@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 
 from protocol.light_dataclasses import dataclass
 
+from .missing_value_codes import AUTOMATIC_CODE_LIMIT
 from .stats.sufficient_statistics import split_into_blocks
 from .suspect_cells import SuspectCell
 from .unknown_labels import UnknownLabel
@@ -35,6 +36,10 @@ class NumberConvention(NamedTuple):
     low: float
     high: float
     """The lowest and the highest of the usual codes that could be a measurement."""
+
+    def accept_codes(self) -> NumberConvention:
+        """Return the convention under which only the automatic codes can be distant."""
+        return self._replace(low=min(self.low, AUTOMATIC_CODE_LIMIT), high=MAX_VALUE)
 
 
 class OwnColumn(NamedTuple):
@@ -63,6 +68,8 @@ class OwnValues(NamedTuple):
     """Mapping entries for the words, such as ERR, that often stand for a missing number. The model
     has learned from such rows, so these words are not unreadable.
     """
+    furthest_classes: Mapping[str, tuple[int, int]] = {}
+    """The classes whose means are clearly the lowest and the highest in each column, or -1."""
 
 
 class InputConventions(NamedTuple):

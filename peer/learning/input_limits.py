@@ -12,6 +12,7 @@ An own extreme only selects among a few fixed multiples, so the limits hold no m
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -24,6 +25,7 @@ from .errors import DataError
 from .fitted_models import Model
 from .learned_ranges import MIN_DEVIATIONS, read_pooled_scales
 from .missing_value_codes import LARGE_CODES, LOOSE_PROBE, USUAL_DEVIATIONS
+from .stats.alarm_classes import FURTHEST_CLASSES, Sides, find_furthest_classes
 from .stats.class_ranges import CLASS_RANGES, MAX_OFFSET_MULTIPLE
 from .stats.sufficient_statistics import Floats
 from .stats.unit_mismatch import list_measurements
@@ -65,8 +67,20 @@ zero are ordinary, as when a machine is idle.
 
 UNIT_RATIO: Final = 10.0
 MIN_DISTINCT_VALUES: Final = 10
-"""A batch is in another unit if it has so many different values, and all of them differ from the
-mean by this factor.
+"""A batch may be in another unit if it has so many different values, and all of them differ from
+the mean by this factor.
+"""
+
+_LARGER_UNITS: Final = np.array(
+    [*10.0 ** np.arange(1, 10), 12, 14.5, 18, 24, 25.4, 28.35, 38.67, 60, 88.4, 365, 453.6, 3600]
+)
+UNIT_FACTORS: Final = np.concatenate([_LARGER_UNITS, 1.0 / _LARGER_UNITS])
+"""The factors of metric prefixes, times, pressures, imperial units and laboratory units."""
+
+MAX_RESTORED_SHIFT: Final = 2.0
+MAX_RESTORED_RATIO: Final = 2.5
+"""Such a factor must bring the batch's mean within so many deviations of the usual one, and its
+deviation within this ratio. A severe fault also lies far away, but has another shape.
 """
 
 RANGE_SLACK: Final = 0.1
@@ -94,16 +108,36 @@ InputLimits = Mapping[str, ColumnLimits]
 def summarize_own_values(task: Task, rows: Rows) -> OwnValues:
     """Return what a device's training rows, in the order of their file, tell about the limits."""
     columns = {}
+    sides = {}
     for index, name in list_measurements(task).items():
         if index == len(task.columns):
             continue
-        values = rows.X[:, index]
-        values = values[~np.isnan(values)]
+        is_measured = ~np.isnan(rows.X[:, index])
+        values = rows.X[is_measured, index]
         if len(values):
             columns[name] = _summarize_column(values)
+        if len(values) and task.is_classification:
+            sides[name] = _find_own_sides(values, rows.y[is_measured])
     class_rows = np.bincount(rows.y).tolist() if task.is_classification else []
-    of_file = rows.conventions and rows.conventions.own_values
-    return (of_file or OwnValues())._replace(columns=columns, class_rows=tuple(class_rows))
+    of_file = (rows.conventions and rows.conventions.own_values) or OwnValues()
+    return of_file._replace(columns=columns, class_rows=tuple(class_rows), furthest_classes=sides)
+
+
+def _find_own_sides(values: Floats, labels: NDArray[np.int64]) -> Sides:
+    counts = np.bincount(labels).astype(np.float64)
+    means: Floats = np.bincount(labels, values) / np.maximum(counts, 1.0)
+    return find_furthest_classes(means, counts, float((values - means[labels]).std()))
+
+
+def add_own_sides(model: Model, own: OwnValues | None) -> Model:
+    """Return a classifier with the furthest classes of this device's rows, if its total has no
+    class means and these rows have all its classes.
+    """
+    if own is None or not own.furthest_classes or FURTHEST_CLASSES in model.about:
+        return model
+    if not _knows_all_kinds(model, own):
+        return model
+    return replace(model, about=model.about | {FURTHEST_CLASSES: dict(own.furthest_classes)})
 
 
 def _summarize_column(values: Floats) -> OwnColumn:
@@ -270,20 +304,24 @@ def lift_limits(task: Task, limits: InputLimits, names: Collection[str]) -> Inpu
 
 
 class Objection(NamedTuple):
-    """The `rows` of a block that one column rules out, and a clause that says why."""
+    """The `rows` of a block whose value in the feature `position` is not one to predict from.
 
-    column: str
+    `cause` is "code" for an error code, "unit" for a column in another unit, and otherwise "limit".
+    """
+
+    position: int
     rows: NDArray[np.intp]
-    problem: str
+    cause: str
 
 
 class LimitCheck:
     """Finds the rows beyond a model's limits, one block at a time."""
 
-    def __init__(self, task: Task, limits: InputLimits) -> None:
+    def __init__(self, model: Model, limits: InputLimits) -> None:
+        self._model = model
         self._columns = [
             (index, column.name, limits[column.name])
-            for index, column in enumerate(task.columns)
+            for index, column in enumerate(model.task.columns)
             if column.name in limits
         ]
         self._other_unit: set[str] = set()
@@ -292,28 +330,34 @@ class LimitCheck:
         """
 
     def inspect(self, X: Floats) -> Iterator[Objection]:
-        """Yield an objection for each column of `X` (n, d) that has values beyond its limits."""
+        """Yield the objections to the values of `X` (n, d). None of them is empty."""
         for index, name, limits in self._columns:
             values = X[:, index]
-            rows = self._find_other_unit(name, values, limits.scale)
-            problem = (
-                f"its whole column is far from the usual {limits.scale:.3g}, as in another unit"
-            )
-            if not len(rows):
-                is_beyond = (values < limits.low) | (values > limits.high)
-                is_unusual = (values < limits.code_low) | (values > limits.code_high)
-                is_beyond[is_unusual] |= np.isin(values[is_unusual], _ERROR_CODES)
-                rows = np.flatnonzero(is_beyond)
-                problem = "the model has learned from nothing like it"
-            if len(rows):
-                yield Objection(name, rows, f"{name} is {values[rows[0]]:.12g}, and {problem}")
+            if limits.scale and self._is_in_other_unit(name, values, limits.scale):
+                yield Objection(index, np.flatnonzero(~np.isnan(values)), "unit")
+                continue
+            is_beyond = (values < limits.low) | (values > limits.high)
+            is_unusual = is_beyond | (values < limits.code_low) | (values > limits.code_high)
+            if not is_unusual.any():
+                continue
+            is_code = is_unusual & np.isin(values, _ERROR_CODES)
+            for cause, is_marked in (("code", is_code), ("limit", is_beyond & ~is_code)):
+                if is_marked.any():
+                    yield Objection(index, np.flatnonzero(is_marked), cause)
 
-    def _find_other_unit(self, name: str, values: Floats, scale: float) -> NDArray[np.intp]:
-        rows = np.flatnonzero(~np.isnan(values))
-        sizes = np.abs(values[rows])
+    def _is_in_other_unit(self, name: str, values: Floats, scale: float) -> bool:
+        values = values[~np.isnan(values)]
+        sizes = np.abs(values)
         is_distant = (UNIT_RATIO * sizes < scale) | (sizes > UNIT_RATIO * scale)
-        if not scale or not is_distant.all():
-            return rows[:0]
+        if not len(values) or not is_distant.all():
+            return False
         if len(np.unique(sizes)) >= MIN_DISTINCT_VALUES:
-            self._other_unit.add(name)
-        return rows if name in self._other_unit else rows[:0]
+            mean, deviation = read_pooled_scales(self._model).get(name, (0.0, 0.0))
+            shifts = np.abs(UNIT_FACTORS * values.mean() - mean)
+            spreads = UNIT_FACTORS * values.std(ddof=1)
+            is_restored = shifts < MAX_RESTORED_SHIFT * deviation
+            is_restored &= spreads < MAX_RESTORED_RATIO * deviation
+            is_restored &= spreads > deviation / MAX_RESTORED_RATIO
+            if is_restored.any():
+                self._other_unit.add(name)
+        return name in self._other_unit

@@ -6,7 +6,7 @@ predicted.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -15,7 +15,8 @@ from protocol.model_registry import KINDS
 from protocol.tensors import Arrays
 
 from .fitted_models import Model
-from .stats.sufficient_statistics import Floats, estimate_peer_count
+from .learners.losses import original_target_scale
+from .stats.sufficient_statistics import MOMENTS, Floats, estimate_peer_count
 from .stats.unit_mismatch import list_measurements, read_moments
 
 LEARNED_RANGES: Final = "learned_ranges"
@@ -23,6 +24,9 @@ LEARNED_RANGES: Final = "learned_ranges"
 
 TREE_RANGES: Final = "tree_ranges"
 """The same entry of boosted trees. They do not extrapolate, so only their limits depend on it."""
+
+TARGET_DEVIATION: Final = "target_deviation"
+"""The entry with the pooled standard deviation of a regression's target."""
 
 MIN_DEVIATIONS: Final = 20.0
 MAX_DEVIATIONS: Final = 50.0
@@ -37,14 +41,15 @@ beyond it (Markov's inequality).
 """
 
 
-def compute_learned_ranges(task: Task, statistics: Arrays) -> dict[str, dict[str, list[float]]]:
-    """Return the entry of `Model.about` with the range of each measured feature that varies.
+def compute_learned_ranges(task: Task, statistics: Arrays) -> dict[str, Any]:
+    """Return the entries of `Model.about` with the range of each measured feature that varies, and
+    with the deviation of a numeric target.
 
     The moments of a model with noise are noisy themselves, so its ranges cost no privacy budget.
     """
     if task.forecast is not None:
         return {}
-    moments = read_moments(task, statistics, estimate_peer_count(statistics) or 1.0)
+    moments = _read_all_moments(task, statistics)
     if moments is None:
         return {}
     ranges = {}
@@ -55,7 +60,29 @@ def compute_learned_ranges(task: Task, statistics: Arrays) -> dict[str, dict[str
             # A model file must not depend on a platform's rounding.
             ranges[name] = [float(f"{end:.6g}") for end in (mean - reach, mean + reach)]
     key = TREE_RANGES if KINDS[task.model].is_boosted else LEARNED_RANGES
-    return {key: ranges} if ranges else {}
+    about: dict[str, Any] = {key: ranges} if ranges else {}
+    if task.does == "estimates":
+        deviation = moments[2, -1]
+        if "target" in statistics:
+            _, deviation = original_target_scale(task, statistics)
+        about[TARGET_DEVIATION] = float(f"{deviation:.6g}")
+    return about
+
+
+def _read_all_moments(task: Task, statistics: Arrays) -> Floats | None:
+    """Return the result of `read_moments`, including the columns that have a declared range.
+
+    Secure aggregation scales such a column by its range, so its moments follow only from the sums.
+    """
+    n_peers = estimate_peer_count(statistics) or 1.0
+    moments = read_moments(task, statistics, n_peers)
+    if MOMENTS not in statistics or task.epsilon is not None:
+        return moments
+    sums = {name: array for name, array in statistics.items() if name != MOMENTS}
+    from_sums = read_moments(task, sums, n_peers)
+    if from_sums is None:
+        return moments
+    return np.where(statistics[MOMENTS][0] > 0.0, statistics[MOMENTS], from_sums)
 
 
 def read_pooled_scales(model: Model) -> dict[str, tuple[float, float]]:

@@ -43,6 +43,11 @@ LARGE_CODES: Final = SENTINELS | {code for code in CODES if abs(code) > 100.0}
 such as -1 or 88, are also ordinary values of a column that has drifted.
 """
 
+AUTOMATIC_CODE_LIMIT: Final = -998.5
+"""A distant code below this, such as -999, is missing in a row to predict even if no training row
+had it. Any other may be the end of a sensor's scale, so that imputing it could end an alarm.
+"""
+
 LOOSE_PROBE: Final = -127.0
 """The reading of a disconnected DS18B20 thermometer. It reports a fault, so it is never imputed."""
 

@@ -131,11 +131,14 @@ def format_prediction(result: RowPredicted | JobFailed | None) -> dict[str, Any]
         return format_withdrawal(result.error)
     if not result.has_inputs:
         return format_withdrawal(NO_INPUTS)
-    if result.refusal is not None:
+    # One target's alarm stands even if the row is too distant for another target.
+    has_answer = any(each.now.answer is not None for each in result.targets or ())
+    if result.refusal is not None and not has_answer:
         return format_withdrawal(REFUSED)
     # The names or values of the inputs would tell the broker which sensor is off.
     flags = {"is_imputed": bool(result.imputed), "is_doubtful": result.is_doubtful}
     payload = _omit_empty_fields(result.now) | flags
+    payload |= {"is_distant": result.is_distant, "variant": result.variant, "epoch": result.epoch}
     if result.model_version:
         payload["model_version"] = result.model_version
     if result.targets:

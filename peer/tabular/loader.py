@@ -19,11 +19,9 @@ from protocol.cards.tasks import DEFAULT_MAX_ROWS, Column, Task
 
 from ..learning.contradicting_rows import note_contradiction
 from ..learning.differential_privacy.adaptive_clipping import describe_clipped_tail
-from ..learning.encoded_dataset import WEIGHT_KEY, Rows, keep_in_place
+from ..learning.encoded_dataset import WEIGHT_KEY, NumberConvention, Rows, keep_in_place
 from ..learning.errors import DataError
-from ..learning.input_limits import InputLimits, LimitCheck
 from ..learning.unknown_labels import describe_unknown_labels, suggest_addition
-from ..text.cell_text import parse_float
 from ..text.user_messages import add_hint
 from .dates.date_formats import ORDER_KEY_SUFFIX
 from .encoding.clipping import clip_to_range
@@ -34,13 +32,12 @@ from .encoding.missing_inputs import MissingInputs
 from .encoding.sample_weights import add_sample_weights
 from .encoding.target_encoding import TargetBuilder
 from .encoding.winsorizing import Winsorizer
-from .io.cells.fast_numbers import NumberCells
+from .entered_rows import open_entered_rows
 from .io.delimited.non_data_row_filter import IrregularLines
 from .io.delimited.tokenizer import Block
 from .io.growing_file_reader import ProgressCallback
-from .io.memory_source import MemorySource
 from .io.source_spec import Source, SourceLike
-from .io.table import Table, process_table, quote_cell, read_table
+from .io.table import Table, process_table, read_table
 from .mapping.class_label_mapping import NO_CLASS
 from .mapping.column_mapping import (
     adapt_to_encoded_table,
@@ -48,24 +45,20 @@ from .mapping.column_mapping import (
     resolve_task_mapping,
 )
 from .mapping.column_names import match_ignoring_case
-from .mapping.column_request import MapCommand, request_task_columns
+from .mapping.column_request import MapCommand, RequestedColumn, request_task_columns
 from .mapping.mapped_table import MappedTable, map_table
 from .mapping.target_columns import find_target_tasks
 from .private_reading import check_private_source
 from .profiling.column_types import MIN_CATEGORY_ROWS
-from .profiling.number_conventions import FORMAT_KEY_SUFFIX, has_only_measurements
+from .profiling.number_conventions import FORMAT_KEY_SUFFIX, mark_distant_codes
 from .profiling.number_format_inference import split_progress
 from .refused_rows import NO_INPUTS, RefusedRows
 from .series.series_selection import map_first_series
-from .settled_source import SettledSource
 
 Purpose = Literal["training", "scoring", "prediction"]
 """Why rows are read. Only training shares anything about them, and only a prediction needs neither
 a target nor the population.
 """
-
-Reducer = Callable[[NDArray[np.float64]], NDArray[np.float64]]
-"""A function from features (n, d) to the few columns (n, m) that are kept of them."""
 
 
 class TableObserver(Protocol):
@@ -186,26 +179,6 @@ def check_skipped_labels(task: Task, source: str, mapping: Mapping[str, str], ro
         read_rows(task, source, mapping)
 
 
-def read_to_score(
-    task: Task,
-    source: str,
-    mapping: Mapping[str, str],
-    reduce: Reducer,
-    on_progress: ProgressCallback | None = None,
-) -> Rows:
-    """Load the labelled rows of one target, replacing each block's features by `reduce(X)`.
-
-    The features of a long file are thus never in memory together.
-    """
-
-    def load(table: Table) -> Rows:
-        return _load_rows(
-            task, table, mapping, on_progress, allow_missing=True, keep_outliers=True, reduce=reduce
-        )[0]
-
-    return process_table(source, load)
-
-
 @dataclass(frozen=True, slots=True)
 class PreparedTable:
     """A table from which a task's features can be encoded.
@@ -324,7 +297,6 @@ def _load_rows(
     *,
     allow_missing: bool,
     keep_outliers: bool,
-    reduce: Reducer | None = None,
     skip_unknown_labels: bool = False,
     observers: Sequence[TableObserver] = (),
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
@@ -337,16 +309,13 @@ def _load_rows(
     features = FeatureBuilder(task, mapped, allow_missing=allow_missing)
     target = TargetBuilder(task, mapped) if task.has_target else None
     lines = []
-    reduced = []
     for block in prepared.read_blocks(reading, observers):
         lines.append(block.lines)
         features.add(block)
-        if reduce is not None:
-            reduced.append(reduce(features.matrix()))
         if target is not None:
             target.add(block)
     unknown = [] if target is None else target.check_labels(skip_unknown=skip_unknown_labels)
-    X = np.concatenate(reduced) if reduced else features.matrix()
+    X = features.matrix()
     notes = list(dict.fromkeys([*mapped.describe(), *features.notes()]))
     y = np.zeros(len(X))
     is_known = np.ones(len(X), dtype=bool)
@@ -371,7 +340,7 @@ def _load_rows(
         tuple(notes),
         texts=features.texts(),
         positions=np.flatnonzero(is_kept),
-        conventions=features.conventions(None if reduced else X),
+        conventions=features.conventions(X),
         unknown_labels=tuple(unknown),
         lacks_newest_rows=ends_in_left_out_rows(is_labelled, is_known),
     )
@@ -542,7 +511,8 @@ class PredictionInput:
 
     `table` has the formats that were inferred from all its rows. With a record `refused`, each row
     gets its verdict there: it has no prediction if it lacks all inputs, or if a value is
-    unreadable, outside the task's range or beyond the model's `limits`.
+    unreadable, outside the task's range or a code that is distant under its column's `conventions`.
+    For the `purpose` of scoring, the table has a target, and only the task's population is read.
     """
 
     def __init__(
@@ -553,20 +523,27 @@ class PredictionInput:
         words: Sequence[Sequence[str]] = (),
         on_progress: ProgressCallback | None = None,
         refused: RefusedRows | None = None,
-        limits: InputLimits | None = None,
+        *,
+        conventions: Mapping[str, NumberConvention] | None = None,
+        purpose: Purpose = "prediction",
     ) -> None:
         inferring, self._on_progress = split_progress(on_progress)
-        prepared = prepare_table(task, table, mapping, inferring, purpose="prediction")
+        prepared = prepare_table(task, table, mapping, inferring, purpose=purpose)
         self.table = prepared.source
+        self.task = prepared.task
         self._mapped = prepared.mapped
-        self._task = prepared.task
         self.refused = refused
-        self._limits = LimitCheck(task, limits or {})
+        self._conventions = conventions or {}
         self._features = FeatureBuilder(
             prepared.task, self._mapped, words, allow_missing=True, refused=refused
         )
         self._irregular = IrregularLines()
-        self.inputs = MissingInputs(prepared.task, self._mapped, words)
+        inputs: Sequence[RequestedColumn] = ()
+        if purpose != "prediction":
+            inputs = request_task_columns(
+                self.task, needs_target=False, has_population=False
+            ).columns
+        self.inputs = MissingInputs(prepared.task, self._mapped, words, inputs)
 
     def encode(self, block: Block) -> NDArray[np.float64]:
         """Return the features of a block of the mapped table, with shape (n, d)."""
@@ -577,37 +554,49 @@ class PredictionInput:
         return X
 
     def _judge(self, block: Block, X: NDArray[np.float64], refused: RefusedRows) -> None:
-        if self._task.definitions is not None:
-            # The source of a derived column need not be a feature.
-            for column in self._mapped.request.select("number"):
-                values, _ = self._mapped.parse_numbers(block, column.name)
-                self._features.check_readable(block, column.name, values)
-        if self._task.model != "imputation":
+        numbers = [column.name for column in self.inputs.columns if column.kind == "number"]
+        features = {column.name: k for k, column in enumerate(self.task.columns)}
+        for name in numbers:
+            if name not in features:  # It is the source of a derived column.
+                values, _ = self._mapped.parse_numbers(block, name)
+                self._features.check_readable(block, name, values)
+            if name not in self._conventions:
+                continue
+            if name in features and name not in self._mapped.conversions:
+                values = X[:, features[name]]
+            else:  # A code is recognized in the file's own unit.
+                cells = self._mapped.get_cells(block, name)
+                values, _ = self._mapped.table.parse_numbers(self._mapped.locations[name], cells)
+            rows = np.flatnonzero(mark_distant_codes(self._conventions[name], values))
+            refused.add_beyond_limits(name, "code", block.lines, rows, values)
+        if self.task.model != "imputation":
             lacking = np.flatnonzero(self.inputs.mark_rows_without_inputs(block))
             refused.add(("", "no inputs"), block.lines, lacking, NO_INPUTS)
-        refused.add_beyond_limits(self._limits, block.lines, X)
 
-    def encode_blocks(self) -> Iterator[tuple[Block, NDArray[np.float64]]]:
-        """Yield each block of `table` with its features of shape (n, d). The rows before a gap
-        only supply formats, and are left out.
+    def blocks(self) -> Iterator[Block]:
+        """Yield the blocks of the mapped table. The rows before a gap only supply formats, and are
+        left out.
         """
         last_known = self.table.dialect.gap.line if self.table.dialect else 0
         for block in self._mapped.table.blocks(self._on_progress, self._irregular):
-            if block.lines[0] <= last_known:
+            if block.lines and block.lines[0] <= last_known:
                 block = block.select([line > last_known for line in block.lines])
             if block.lines:
-                X = self.encode(block)
-                yield Block(block.lines, block.columns[: len(self.table.names)]), X
+                yield block
 
-    def is_doubtful(self, row: Block) -> bool:
-        """Return True if a note concerns the values of `row`, the only one encoded so far."""
-        return self._features.has_doubtful_values() or self.inputs.has_substitute(row)
+    def encode_blocks(self) -> Iterator[tuple[Block, NDArray[np.float64]]]:
+        """Yield each block with its features of shape (n, d)."""
+        for block in self.blocks():
+            yield block, self.encode(block)
+
+    def mark_doubtful(self, block: Block, X: NDArray[np.float64]) -> NDArray[np.bool_]:
+        """Return a mask of the rows whose values draw a note, in the last encoded block."""
+        return self._features.mark_doubtful(X) | self.inputs.mark_substitutes(block)
 
     def list_notes(self) -> tuple[str, ...]:
         """Return the notes on how the blocks so far were read."""
         omitted = self._irregular.describe_omitted()
-        refusals = [] if self.refused is None else self.refused.describe(self.table.describe_line)
-        return (*self._mapped.describe(), *self._features.notes(), *omitted, *refusals)
+        return (*self._mapped.describe(), *self._features.notes(), *omitted)
 
 
 def encode_for_prediction(
@@ -648,24 +637,4 @@ def open_manual_row(
     task: Task, values: Mapping[str, str | float | None], mapping: Mapping[str, str]
 ) -> Table:
     """Return a manually entered row as a table. Raises DataError for an unknown column."""
-    request = request_task_columns(task, needs_target=False, has_population=False)
-    names = request.names
-    unknown = [name for name in values if name not in names]
-    if unknown:
-        raise DataError(
-            f"The task {task.name} has no column {quote_cell(unknown[0])}.",
-            "check the column's name",
-        )
-    cells: dict[str, Sequence[str]] = {}
-    numeric = {column.name for column in request.select("number")}
-    for name in names:
-        value = values.get(name)
-        text = "" if value is None else str(value).strip()
-        # A point is a decimal point here, whatever it is in the training file.
-        number = parse_float(text) if name in numeric else None
-        cells[name] = (text,) if number is None else NumberCells(np.array([number]))
-    table = MemorySource("the entered values", columns=cells).open()
-    if has_only_measurements(cells.values(), mapping):
-        # Inferring the formats would take most of the time for a wide row, such as an embedding.
-        table = SettledSource(table.source.location, table=table, date_formats={}).open()
-    return table
+    return open_entered_rows(task, [values], mapping)[0]

@@ -1,4 +1,4 @@
-"""The rows that get no prediction, with the reasons. Each keeps its line in the output."""
+"""The verdicts on the rows to predict, with the reasons. Each row keeps its line in the output."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ..learning.errors import DataError
-from ..learning.input_limits import LimitCheck
 from ..learning.stats.sufficient_statistics import Floats
 from ..text.formatting import format_list
 from .io.delimited.non_data_row_filter import MAX_NAMED_LINES
@@ -19,6 +18,13 @@ from .io.delimited.non_data_row_filter import MAX_NAMED_LINES
 NO_INPUTS: Final = DataError(
     "A row has none of the model's inputs.", "fill in at least one input of each row"
 )
+
+PROBLEMS: Final = {
+    "limit": "the model has learned from nothing like it",
+    "code": "the model has learned from nothing like it",
+    "unit": "its whole column seems to be in another unit",
+}
+"""The clause for each cause of an `Objection`."""
 
 
 @dataclass(slots=True)
@@ -35,12 +41,15 @@ def _advise_option(column: str) -> str:
 
 @dataclass(slots=True)
 class RefusedRows:
-    """The `lines` of the refused rows. `advise_keeping` says how the calling interface predicts
-    a column whatever its values.
+    """The `lines` of the refused rows, and the `distant_lines` of those that are answered although
+    a value lies beyond the limits. `advise_keeping` says how the calling interface predicts a
+    column whatever its values.
     """
 
     advise_keeping: Callable[[str], str] = _advise_option
     lines: set[int] = field(default_factory=set)
+    distant_lines: set[int] = field(default_factory=set)
+    _distant: dict[str, tuple[float, list[int]]] = field(default_factory=dict)
     _causes: dict[tuple[str, str], _Cause] = field(default_factory=dict)
 
     @property
@@ -57,13 +66,31 @@ class RefusedRows:
             self._causes.setdefault(cause, _Cause(error)).lines += added
             self.lines.update(added)
 
-    def add_beyond_limits(self, check: LimitCheck, lines: Sequence[int], X: Floats) -> None:
-        """Refuse the rows of `X` (n, d) that lie beyond a model's limits."""
-        for objection in check.inspect(X):
-            advice = self.advise_keeping(objection.column)
-            remedy = f"correct the value or its unit; or, if it is real, {advice}"
-            error = DataError(f"{objection.problem}.", remedy)
-            self.add((objection.column, "limit"), lines, objection.rows, error)
+    def mark(self, lines: Sequence[int]) -> NDArray[np.bool_]:
+        """Return a mask of the `lines` that have been refused."""
+        if not self.lines:
+            return np.zeros(len(lines), dtype=bool)
+        return np.array([line in self.lines for line in lines], dtype=bool)
+
+    def add_beyond_limits(
+        self, name: str, cause: str, lines: Sequence[int], rows: NDArray[np.intp], values: Floats
+    ) -> None:
+        """Refuse some `rows` of a block for their `values` (n,) in one column."""
+        if len(rows):
+            problem = f"{name} is {values[rows[0]]:.12g}, and {PROBLEMS[cause]}."
+            remedy = (
+                f"correct the value or its unit; or, if it is real, {self.advise_keeping(name)}"
+            )
+            self.add((name, cause), lines, rows, DataError(problem, remedy))
+
+    def add_distant(
+        self, name: str, lines: Sequence[int], rows: NDArray[np.intp], values: Floats
+    ) -> None:
+        """Record the `rows` of a block that keep their answer despite their `values` (n,)."""
+        added = [lines[row] for row in rows.tolist()]
+        if added:
+            self._distant.setdefault(name, (values[rows[0]], []))[1].extend(added)
+            self.distant_lines.update(added)
 
     def describe(self, describe_line: Callable[[int], str]) -> list[str]:
         """Return a note for each cause, which names its rows."""
@@ -71,4 +98,9 @@ class RefusedRows:
         for cause in self._causes.values():
             places = format_list(map(describe_line, cause.lines), MAX_NAMED_LINES)
             notes.append(f"{cause.error.sentence} No prediction for {places}.")
+        for name, (value, lines) in self._distant.items():
+            places = format_list(map(describe_line, lines), MAX_NAMED_LINES)
+            notes.append(
+                f"{name} is {value:.12g}, which lies beyond the training rows. The prediction was kept for {places}."
+            )
         return notes

@@ -63,6 +63,7 @@ from .auth import AuthMiddleware, JsonResponse, RequestRefused, build_error_resp
 from .browser_sessions import LOGIN_TOKEN_TTL_S, Sessions
 from .file_access import require_owner
 from .lazy_routes import EmptyListing, LazyRoutes, defer_module, expand_routes
+from .prediction_queue import PredictionQueue
 from .remote_access import TooManyGuesses
 from .routes import activities, devices
 from .routing import json_route, resolve_task
@@ -155,6 +156,7 @@ class Api:
         }
         application = Starlette(routes=self._routes, exception_handlers=handlers)
         application.state.home = self._daemon.home
+        application.state.predictions = PredictionQueue()
         application.state.daemon = self._daemon
         return AuthMiddleware(application, token, sessions, metrics_token, self._daemon.home.path)
 

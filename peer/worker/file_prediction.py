@@ -6,7 +6,7 @@ Only one block of rows is in memory at a time.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from pathlib import Path
@@ -15,15 +15,13 @@ from typing import NamedTuple
 import numpy as np
 
 from ..learning.fitted_models import Classifier, Model, Transformer
-from ..learning.input_limits import InputLimits, find_input_limits
-from ..learning.stats.sufficient_statistics import Floats
-from ..tabular.dates.time_zones import add_time_zones
 from ..tabular.io.delimited.tokenizer import NO_GAP, Gap
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
-from ..tabular.loader import PredictionInput, open_to_predict
+from ..tabular.loader import open_to_predict
 from ..tabular.refused_rows import RefusedRows
 from .in_place_prediction import check_rewritable, require_every_line
+from .predictor import Output, PredictionRun, Predictor
 
 
 @dataclass(slots=True)
@@ -53,64 +51,53 @@ class PredictedTable(NamedTuple):
 
 
 def predict_table(
-    model: Model,
+    predictor: Predictor,
     source: str,
-    mapping: Mapping[str, str],
     target: str,
     form: str | None,
-    per_target: Sequence[Model] = (),
     *,
-    limits: InputLimits | None = None,
+    has_several_targets: bool = False,
     with_probabilities: bool = False,
     on_progress: ProgressCallback | None = None,
     gap: Gap = NO_GAP,
 ) -> PredictedTable:
     """Return a copy of a data file with prediction columns appended, in the format for `target`.
 
-    For a multi-target task, `per_target` holds one model per target. `with_probabilities` adds a
-    column for each class. `gap` describes a source that is an excerpt of a stream.
+    If the task `has_several_targets`, each one's columns start with its name. `with_probabilities`
+    adds a column for each class. `gap` describes a source that is an excerpt of a stream.
 
-    A row that cannot be predicted gets empty cells, and is recorded in the table's `tally`. By
-    default, the `limits` are those that follow from the model alone.
+    A row that cannot be predicted gets empty cells, and is recorded in the table's `tally`.
     """
-    mapping = add_time_zones(mapping, model.about.get("time_zones", {}))
-    opened = open_to_predict(model.task, source, mapping)
+    task = predictor.task
+    opened = open_to_predict(task, source, predictor.mapping)
     if opened.dialect is not None:
         opened = replace(opened, dialect=replace(opened.dialect, gap=gap))
     tally = RowTally()
-    if limits is None:
-        limits = find_input_limits(model)
-    reader = PredictionInput(
-        model.task, opened, mapping, model.words(), on_progress, tally.refused, limits
-    )
+    run = PredictionRun(predictor, tally.refused)
+    reader = run.open(opened, on_progress)
     table = reader.table
-    models = per_target or [model]
+    models = predictor.models
     style = choose_output_format(
         table, target, form, *(name for each in models for name in each.task.target.classes)
     )
     header = list(table.names)
     for each in models:
-        prefix = f"{each.task.target.name}_" if per_target else ""
+        prefix = f"{each.task.target.name}_" if has_several_targets else ""
         names = list_output_names(each, with_probabilities)
         header += [make_unique_name(prefix + name, table.names) for name in names]
     notes: list[str] = []
-    is_value = [column.texts is None and not column.is_category for column in model.task.columns]
+    is_value = [column.texts is None and not column.is_category for column in task.columns]
     tally.has_values = not any(is_value)
 
     def predict_blocks() -> Iterator[Iterator[Sequence[str]]]:
-        for block, X in reader.encode_blocks():
+        for block, X, outputs in run.predict_blocks(reader):
             tally.last_line = block.lines[-1]
             tally.has_values = tally.has_values or not np.isnan(X[:, is_value]).all()
-            refused = [row for row, line in enumerate(block.lines) if line in tally.refused.lines]
-            X[refused] = model.fill  # The model need not be able to take their values.
-            columns = [style.texts(cells) for cells in block.columns]
-            for each in models:
-                for cells in format_predictions(each, X, style, with_probabilities):
-                    for row in refused:
-                        cells[row] = ""
-                    columns.append(cells)
+            columns = [style.texts(cells) for cells in block.columns[: len(table.names)]]
+            for model, output in zip(models, outputs, strict=True):
+                columns += format_predictions(model, output, style, with_probabilities)
             yield zip(*columns, strict=True)
-        notes.extend(reader.list_notes())
+        notes.extend(run.list_notes(reader))
 
     blocks = predict_blocks()
     first = list(islice(blocks, 1))  # A short file then fails before anything is written.
@@ -133,21 +120,24 @@ def list_output_names(model: Model, with_probabilities: bool) -> list[str]:
 
 
 def format_predictions(
-    model: Model, X: Floats, style: OutputFormat, with_probabilities: bool
+    model: Model, output: Output, style: OutputFormat, with_probabilities: bool
 ) -> list[list[str]]:
-    """Run a model on X, and return each output column as text.
+    """Return each column of a model's output as text, with empty cells where it has no answer.
 
     Classifiers also report the predicted class's probability and, on request, that of every class.
     """
-    if isinstance(model, Transformer):
-        outputs = model.predict(X).T.tolist()
-        return [["" if v != v else style.number(repr(v)) for v in column] for column in outputs]
-    if not isinstance(model, Classifier):
-        return [[style.number(repr(v)) for v in model.predict(X).tolist()]]
-    predictions, probabilities = model.predict_with_proba(X)
-    numbers = [probabilities[np.arange(len(X)), predictions].tolist()]
-    if with_probabilities:
-        numbers += probabilities.T.tolist()
-    classes = style.texts(model.task.target.classes)
-    labels = [classes[k] for k in predictions.tolist()]
-    return [labels, *([style.number(f"{p:.6g}") for p in column] for column in numbers)]
+    values, probabilities, is_answered = output
+    if probabilities is None:
+        numbers = values.reshape(len(values), -1).T.tolist()
+        columns = [["" if v != v else style.number(repr(v)) for v in each] for each in numbers]
+    else:
+        numbers = [probabilities[np.arange(len(values)), values].tolist()]
+        if with_probabilities:
+            numbers += probabilities.T.tolist()
+        classes = style.texts(model.task.target.classes)
+        columns = [[classes[k] for k in values.tolist()]]
+        columns += [[style.number(f"{p:.6g}") for p in each] for each in numbers]
+    for row in np.flatnonzero(~is_answered).tolist():
+        for cells in columns:
+            cells[row] = ""
+    return columns

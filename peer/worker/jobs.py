@@ -41,7 +41,7 @@ from ..core.model_jobs import PredictNewest, UseModel
 from ..core.tasks.serving.model_history import can_keep_models
 from ..drafting.model_choice import NEURAL_NETWORKS
 from ..home.moved_files import suggest_relocation
-from ..home.served_files import Basis, ServedFile, ServedIndex
+from ..home.served_files import ServedFile, ServedIndex
 from ..learning.embeddings import find_embedding
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
@@ -109,7 +109,7 @@ from .requests import (
     RenewModel,
 )
 from .served_answers import answer_query
-from .served_model import ServedModel, read_served_model, store_served_model
+from .served_model import ServedModel, read_served_model, replace_shared, store_served_model
 from .serving import ModelServer, select_scored_rows
 from .task_snapshots import TaskSnapshots
 from .version_comparison import VersionComparison
@@ -410,7 +410,7 @@ class JobRunner:
         if served is None:
             raise DataError("The stored model has just been deleted.", "try again")
         if arrays and job.serving.is_plain(predictor.task):
-            served = served.with_shared(fit_shared_models(predictor, arrays)[0])
+            served = replace_shared(served, fit_shared_models(predictor, arrays)[0])
         return answer_query(served, query)
 
     def _renew_model(self, task_id: bytes, job: RenewModel, arrays: Arrays) -> ModelRenewed:
@@ -591,13 +591,14 @@ def renew_model(
     task = open_built_in_task(job.card)
     file = ServedFile(home, task_id)
     problem = job.problem
+    epoch = job.epoch
     gain = None
     report = None
     try:
         predictor = predictor or _read_predictor(home, file, task, job.settings)
     except DataError as error:
         problem = error.sentence
-        served = _serve_without_rows(file, task, job.basis, arrays)
+        served, epoch = _serve_without_rows(file, task, job, arrays)
     else:
         if job.is_final and predictor.train:
             with suppress(OSError):  # The next renewal tries again.
@@ -614,20 +615,24 @@ def renew_model(
             )
         if job.with_report:
             report = predictor.report_variant(shared, job.basis.serving)
-    index = ServedIndex(job.basis, served.first.variant, problem, gain)
+    index = ServedIndex(job.basis, served.first.variant, problem, gain, epoch=epoch)
     store_served_model(file, served, index, report)
     return served, index
 
 
-def _serve_without_rows(file: ServedFile, task: Task, basis: Basis, arrays: Arrays) -> ServedModel:
+def _serve_without_rows(
+    file: ServedFile, task: Task, job: RenewModel, arrays: Arrays
+) -> tuple[ServedModel, int | None]:
+    """Return the model that is served while the rows cannot be read, and its epoch."""
+    basis = job.basis
     index = file.read_index()
     stored = read_served_model(file, task)
     if index and stored and index.basis.has_choice_of(basis) and stored.first.has_labels:
-        return stored
+        return stored, index.epoch
     predictor = RowPredictor(task)
     served = predictor.serve(fit_shared_models(predictor, arrays), basis.serving)
     # New rows must still be converted to the time zones of the training rows.
-    return served if stored is None else replace(served, conventions=stored.conventions)
+    return replace(served, conventions=stored.conventions if stored else None), job.epoch
 
 
 def fit_shared_models(predictor: RowPredictor, arrays: Arrays) -> Mapping[int, Model]:

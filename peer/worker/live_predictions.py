@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -13,14 +14,14 @@ from protocol.tensors import Array, Arrays
 from ..core.model_jobs import InputForm, NewestPredicted
 from ..home.served_files import ServedFile
 from ..learning.errors import DataError
-from ..learning.input_limits import ColumnLimits
 from ..learning.models import fit
 from ..tabular.loader import PredictionInput
 from ..tabular.series.log_tail import FullReadNeeded, LogTail
 from ..tabular.series.newest_row import NewestRow, find_newest_row
 from .live_logs import decode_state, encode_state, open_live_log
+from .predictor import Predictor
 from .requests import FollowLog
-from .served_answers import open_judging_reader, predict_newest_row
+from .served_answers import predict_newest_row, start_run
 from .served_model import ServedModel, ServedTarget, read_served_model
 
 
@@ -43,18 +44,18 @@ def follow_log(job: FollowLog, home: str | None) -> dict[str, NDArray[Any]]:
 class LivePrediction:
     """Predicts the last row with inputs with the model in `file`, or else with the shared
     one. It must be replaced when that model changes. `last` is the trainer's result for that model,
-    whose margins and limits rest on the training rows.
+    whose margins and conventions rest on the training rows.
     """
 
     def __init__(
         self, job: FollowLog, followed: Arrays, file: ServedFile | None, last: NewestPredicted
     ) -> None:
         self._last = last
-        self._limits = {name: ColumnLimits(*each) for name, each in last.limits.items()}
         self._task = open_built_in_task(job.card)
         self._file = file
         self._served: ServedModel | None = None
-        self._mapping = {**last.missing_words, **job.mapping}
+        self._predictor: Predictor | None = None
+        self._mapping = job.mapping
         self._tail = decode_state(followed["tail"], LogTail)
         self._newest = decode_state(followed["newest"], NewestRow)
         self.path = self._tail.file.path
@@ -66,24 +67,27 @@ class LivePrediction:
         self._served = self._served or self._load_model(arrays)
         if self._served is None:
             return None
+        if self._predictor is None:
+            served = replace(self._served, conventions=self._last.conventions)
+            self._predictor = served.build_predictor(self._mapping)
+        run = start_run(self._served, self._predictor)
         try:
             known, excerpt = self._tail.advance()
             n_known = sum(len(block.lines) for block in known.open().blocks())
-            reader = open_judging_reader(self._served, excerpt.open(), self._mapping, self._limits)
+            reader = run.open(excerpt.open())
             for block in reader.inputs.mapped.table.blocks():
                 added = block.select([row >= n_known for row in range(len(block.lines))])
                 n_known -= len(block.lines)
                 if added.lines:
                     self._newest.add(added, reader.inputs)
-            predicted = predict_newest_row(self._served, reader, self._newest, self._tail.file)
+            predicted = predict_newest_row(self._served, run, reader, self._newest, self._tail.file)
         except FullReadNeeded, DataError:
             return None
         last = self._last
         predicted = msgspec.structs.replace(
             predicted,
             imputed_margins=last.imputed_margins,
-            limits=last.limits,
-            missing_words=last.missing_words,
+            conventions=last.conventions,
         )
         return msgspec.json.encode(predicted)
 

@@ -125,7 +125,7 @@ class RenewModel(Job[ModelRenewed], frozen=True):
     The rows are read with `settings`, or are the task's opened ones if that is None. `problem` says
     why those are an earlier snapshot. A model that `is_interim` is not compared with `auto`, which
     would delay its training by seconds. `with_report` also stores the scores of a variant.
-    If the model `is_final`, later ones use no other rows.
+    If the model `is_final`, later ones use no other rows. `epoch` is that of the arrays.
     """
 
     card: bytes
@@ -134,6 +134,7 @@ class RenewModel(Job[ModelRenewed], frozen=True):
     problem: str | None = None
     is_interim: bool = False
     with_report: bool = False
+    epoch: int | None = None
     is_final: bool = False
 
 

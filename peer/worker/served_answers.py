@@ -5,11 +5,11 @@ Rows that the user enters are not stored.
 
 from __future__ import annotations
 
-import math
 import shlex
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 import numpy as np
@@ -19,6 +19,7 @@ from protocol.cards.tasks import Task
 
 from ..core.jobs import JobResult
 from ..core.model_jobs import (
+    REFUSAL,
     DescribeForm,
     ExportModel,
     FilePredicted,
@@ -37,24 +38,26 @@ from ..core.model_jobs import (
 )
 from ..learning.errors import DataError
 from ..learning.export.formats import serialize_model
-from ..learning.fitted_models import Classifier, Model, Transformer
-from ..learning.input_limits import InputLimits, lift_limits
+from ..learning.fitted_models import Model, Transformer
 from ..learning.stats.sufficient_statistics import Floats
 from ..learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
-from ..tabular.encoding.encoders import add_conventions
+from ..tabular.entered_rows import open_entered_rows
 from ..tabular.io.delimited.tokenizer import Block
 from ..tabular.io.output_format import write_table
 from ..tabular.io.reshaping import FilledRows
 from ..tabular.io.source_spec import Source
-from ..tabular.io.text_table import Table
-from ..tabular.loader import PredictionInput, open_manual_row, open_to_predict
+from ..tabular.loader import PredictionInput, open_to_predict
 from ..tabular.refused_rows import RefusedRows
 from ..tabular.series.log_tail import ends_in_empty_row
 from ..tabular.series.newest_row import NewestRow, drop_overdue_readings, find_newest_row
 from ..text.user_messages import add_hint
 from .file_prediction import predict_table
 from .margins import widen_margin
-from .served_model import ServedModel
+from .predictor import Output, PredictionRun, Predictor, apply_model
+from .served_model import ServedModel, ServedTarget
+
+MAX_EXPLAINED_ROWS: Final = 20
+"""The odd rows of a list that get notes of their own. Each costs as much as a hundred others."""
 
 
 def answer_query(served: ServedModel, query: ModelQuery[JobResult]) -> JobResult:
@@ -65,8 +68,7 @@ def answer_query(served: ServedModel, query: ModelQuery[JobResult]) -> JobResult
         case PredictRow():
             return predict_values(served, query.values, query.keep_outliers)
         case PredictRows():
-            rows = [predict_values(served, row, query.keep_outliers) for row in query.rows]
-            return RowsPredicted(rows)
+            return predict_rows(served, query.rows, query.keep_outliers)
         case PredictNewest():
             return predict_last_row(
                 served, query.source, query.mapping, is_growing=query.is_growing
@@ -99,54 +101,79 @@ def predict_values(
     """Predict one entered row with the served model and the local baseline. The columns
     `keep_outliers` may have any value. Raises DataError for an unknown column.
     """
-    model = served.first.model
-    mapping = add_conventions({}, served.conventions, model)
-    table = open_manual_row(model.task, values, mapping)
-    limits = lift_limits(model.task, served.find_limits(), keep_outliers)
-    reader = open_judging_reader(served, table, mapping, limits)
-    [row] = reader.inputs.mapped.table.blocks()
-    predicted = _predict_row(served, reader, row, with_baseline=True)
-    return msgspec.structs.replace(predicted, notes=list(reader.list_notes()))
+    predicted = _predict_together(served, served.predictor.keep_outliers(keep_outliers), [values])
+    return msgspec.structs.replace(predicted.rows[0], notes=predicted.notes)
 
 
-def open_judging_reader(
-    served: ServedModel, table: Table, mapping: Mapping[str, str], limits: InputLimits
-) -> PredictionInput:
-    """Return a reader that gives single rows their verdict."""
+def predict_rows(
+    served: ServedModel, rows: Sequence[Values], keep_outliers: Collection[str] = ()
+) -> RowsPredicted:
+    """Predict entered rows as a file. A reader words its notes for a whole table, so the first odd
+    rows are read again, one by one, for their own notes.
+    """
+    predicted = _predict_together(served, served.predictor.keep_outliers(keep_outliers), rows)
+    answers = predicted.rows
+    odd = [k for k, each in enumerate(answers) if each.refusal or each.is_doubtful]
+    odd += [k for k, each in enumerate(answers) if each.imputed and predicted.notes]
+    for k in list(dict.fromkeys(odd))[:MAX_EXPLAINED_ROWS]:
+        alone = predict_values(served, rows[k], keep_outliers)
+        # Only the whole list can show that a column is in another unit.
+        if bool(alone.refusal) == bool(answers[k].refusal):
+            answers[k] = msgspec.structs.replace(
+                answers[k], notes=alone.notes, refusal=alone.refusal
+            )
+    return predicted
+
+
+def _predict_together(
+    served: ServedModel, predictor: Predictor, rows: Sequence[Values]
+) -> RowsPredicted:
+    run = start_run(served, predictor)
+    answers: dict[int, RowPredicted] = {}
+    notes: list[str] = []
+    for table in open_entered_rows(predictor.task, rows, predictor.mapping):
+        reader = run.open(table)
+        for block in reader.blocks():
+            found = _answer_block(served, run, reader, block, with_baseline=True)
+            answers.update(zip(block.lines, found, strict=True))
+        notes += reader.list_notes()
+    notes += run.refused.describe(lambda line: f"row {line} of the entered values")
+    return RowsPredicted([answers[line] for line in sorted(answers)], list(dict.fromkeys(notes)))
+
+
+def start_run(served: ServedModel, predictor: Predictor) -> PredictionRun:
+    """Return a run whose advice suits the owner of a daemon."""
 
     def advise_keeping(column: str) -> str:
         entry = f"{column}{OUTLIERS_KEY_SUFFIX}={KEEP}"
         return f"run: {shlex.join(['chinwag', 'data', 'map', served.task.name, entry])}"
 
-    model = served.first.model
-    refused = RefusedRows(advise_keeping)
-    return PredictionInput(model.task, table, mapping, model.words(), None, refused, limits)
+    return PredictionRun(predictor, RefusedRows(advise_keeping))
 
 
 def predict_last_row(
     served: ServedModel, source: str, mapping: Mapping[str, str], *, is_growing: bool
 ) -> NewestPredicted:
     """Predict the last row with inputs. Raises DataError if the file is unusable or empty."""
-    model = served.first.model
-    words = served.conventions.missing_words if served.conventions else {}
-    mapping = {**words, **mapping}
-    table = open_to_predict(model.task, source, mapping, is_growing=is_growing)
+    # A log's newest row is always later than the training rows, and this answer has no notes.
+    conventions = served.conventions and served.conventions._replace(date_ranges={}, unlisted={})
+    predictor = replace(served, conventions=conventions).build_predictor(mapping)
+    table = open_to_predict(predictor.task, source, predictor.mapping, is_growing=is_growing)
     table = drop_overdue_readings(table)
-    limits = served.find_limits()
-    reader = open_judging_reader(served, table, mapping, limits)
-    newest = find_newest_row(model.task, reader)
+    run = start_run(served, predictor)
+    reader = run.open(table)
+    newest = find_newest_row(predictor.task, reader)
     if isinstance(table.derived, FilledRows):
         # An earlier row would only repeat the readings that are overdue.
         newest.is_blank |= newest.line != table.derived.rows[-1][0]
-    predicted = predict_newest_row(served, reader, newest, table.source)
-    imputed_margins = served.first.imputed_margins
+    predicted = predict_newest_row(served, run, reader, newest, table.source)
     return msgspec.structs.replace(
-        predicted, imputed_margins=imputed_margins, limits=limits, missing_words=words
+        predicted, imputed_margins=served.first.imputed_margins, conventions=conventions
     )
 
 
 def predict_newest_row(
-    served: ServedModel, reader: PredictionInput, newest: NewestRow, log: Source
+    served: ServedModel, run: PredictionRun, reader: PredictionInput, newest: NewestRow, log: Source
 ) -> NewestPredicted:
     """Predict the last row with inputs, unless the later rows of the `log` rule it out."""
     margin = served.targets[0].margin if 0 in served.targets else None
@@ -154,7 +181,7 @@ def predict_newest_row(
         return NewestPredicted(None, margin)
     row = Block([newest.line], tuple([cell] for cell in newest.cells))
     return NewestPredicted(
-        _predict_row(served, reader, row, with_baseline=False),
+        next(_answer_block(served, run, reader, row, with_baseline=False)),
         margin,
         newest.n_rows,
         newest.stale_at,
@@ -164,74 +191,98 @@ def predict_newest_row(
     )
 
 
-def _predict_row(
-    served: ServedModel, reader: PredictionInput, row: Block, *, with_baseline: bool
-) -> RowPredicted:
-    """Predict a block of one row of the reader's mapped table, unless the reader refuses it."""
-    X = reader.encode(row)
-    assert reader.refused is not None
-    error = reader.refused.error
-    imputed = reader.inputs.list_names(row)
-    blanked = {
-        column.origin
-        for column, value in zip(served.task.columns, X[0].tolist(), strict=True)
-        if math.isnan(value) or column.origin in imputed
-    }
-    answers = []
-    for target in served.targets.values():
-        now = Prediction()
-        alone = None
-        if error is None:
-            margin = widen_margin(target.margin, target.imputed_margins, blanked)
-            now = _predict(target.model, X, margin)
-        if error is None and with_baseline and target.baseline is not None:
-            alone = _predict(target.baseline, X, None if blanked else target.baseline_margin)
-        answers.append(TargetPrediction(target.model.task.target.name, now, alone))
-    first = answers[0] if 0 in served.targets else TargetPrediction("", Prediction(), None)
-    refusal = None
-    if error is not None:
+def _answer_block(
+    served: ServedModel,
+    run: PredictionRun,
+    reader: PredictionInput,
+    block: Block,
+    *,
+    with_baseline: bool,
+) -> Iterator[RowPredicted]:
+    """Yield the answer to each row of a block of the reader's mapped table."""
+    _, X, outputs = run.predict(reader, block)
+    imputed = reader.inputs.list_names(block)
+    origins = [column.origin for column in served.task.columns]
+    blanked = [frozenset(names).intersection(origins) for names in imputed]
+    for row, k in np.argwhere(np.isnan(X)).tolist():
+        blanked[row] |= {origins[k]}
+    per_target = [
+        _answer_target(target, X, output, blanked, with_baseline=with_baseline)
+        for target, output in zip(served.targets.values(), outputs, strict=True)
+    ]
+    measured = {column.name for column in reader.inputs.measured}
+    is_doubtful = reader.mark_doubtful(block, X).tolist()
+    refusal = REFUSAL
+    if len(X) == 1 and (error := run.refused.error) is not None and len(run.refused.lines) == 1:
         refusal = add_hint(error.sentence, f"To get a prediction, {error.next}")
-    return RowPredicted(
-        served.first.variant,
-        first.now,
-        first.alone,
-        targets=answers if served.task.extra_targets else msgspec.UNSET,
-        imputed=imputed,
-        has_inputs=not reader.inputs.mark_rows_without_inputs(row)[0],
-        is_doubtful=bool(first.now.unfamiliar) or reader.is_doubtful(row),
-        refusal=refusal,
-    )
+    for row, (line, *answers) in enumerate(zip(block.lines, *per_target, strict=True)):
+        first = answers[0] if 0 in served.targets else TargetPrediction("", Prediction(), None)
+        is_distant = line in run.refused.distant_lines
+        yield RowPredicted(
+            served.first.variant,
+            first.now,
+            first.alone,
+            targets=answers if served.task.extra_targets else msgspec.UNSET,
+            imputed=imputed[row],
+            has_inputs=not measured.issubset(imputed[row]),
+            is_doubtful=bool(first.now.unfamiliar) or is_doubtful[row] or is_distant,
+            is_distant=is_distant,
+            refusal=refusal if line in run.refused.lines else None,
+        )
 
 
-def _predict(model: Model, X: Floats, margin: float | None) -> Prediction:
-    prediction = model.predict(X)[0]
-    if isinstance(model, Classifier):
-        classes = model.task.target.classes
-        chances = dict(zip(classes, model.predict_proba(X)[0].tolist(), strict=True))
-        answer = Prediction(answer=classes[int(prediction)], chances=chances)
-        if model.regions is None:
-            return answer
-        is_unfamiliar = bool(model.regions.find_unfamiliar(model.filled(X))[0])
-        return msgspec.structs.replace(answer, unfamiliar=is_unfamiliar)
-    if isinstance(model, Transformer):
-        made = dict(zip(model.outputs, map(to_json_number, prediction), strict=True))
-        return Prediction(made=made)
-    return Prediction(answer=to_json_number(prediction), margin=margin)
+def _answer_target(
+    target: ServedTarget,
+    X: Floats,
+    output: Output,
+    blanked: Sequence[frozenset[str]],
+    *,
+    with_baseline: bool,
+) -> list[TargetPrediction]:
+    """Return one target's answers, given the inputs that are `blanked` in each row."""
+    widened = {
+        names: widen_margin(target.margin, target.imputed_margins, names) for names in set(blanked)
+    }
+    now = _format_output(target.model, X, output, [widened[names] for names in blanked])
+    alone: Sequence[Prediction | None] = [None] * len(X)
+    if with_baseline and target.baseline is not None:
+        margins = [None if names else target.baseline_margin for names in blanked]
+        own = apply_model(target.baseline, X, output.is_answered)
+        alone = _format_output(target.baseline, X, own, margins)
+    name = target.model.task.target.name
+    return [TargetPrediction(name, a or Prediction(), b) for a, b in zip(now, alone, strict=True)]
+
+
+def _format_output(
+    model: Model, X: Floats, output: Output, margins: Sequence[float | None]
+) -> list[Prediction | None]:
+    """Return each row's prediction, or None if it has none."""
+    classes = model.task.target.classes
+    flags = [msgspec.UNSET] * len(X)
+    if model.regions is not None:
+        flags = model.regions.find_unfamiliar(model.filled(X)).tolist()
+    predictions: list[Prediction | None] = [None] * len(X)
+    for row in np.flatnonzero(output.is_answered).tolist():
+        value = output.values[row]
+        if output.probabilities is not None:
+            chances = dict(zip(classes, output.probabilities[row].tolist(), strict=True))
+            predictions[row] = Prediction(classes[value], chances, unfamiliar=flags[row])
+        elif isinstance(model, Transformer):
+            made = dict(zip(model.outputs, map(to_json_number, value), strict=True))
+            predictions[row] = Prediction(made=made)
+        else:
+            predictions[row] = Prediction(to_json_number(value), margin=margins[row])
+    return predictions
 
 
 def _predict_file(served: ServedModel, query: PredictFile) -> FilePredicted:
     """Copy the query's file with prediction columns appended."""
-    mapping = add_conventions(query.mapping, served.conventions, served.first.model)
-    models = [target.model for target in served.targets.values()]
-    per_target = models if served.task.extra_targets else []
     table = predict_table(
-        models[0],
+        served.build_predictor(query.mapping),
         query.source,
-        mapping,
         query.out,
         "file",
-        per_target,
-        limits=served.find_limits(),
+        has_several_targets=bool(served.task.extra_targets),
         with_probabilities=True,
     )
     with open(query.out, "wb") as file:

@@ -9,7 +9,7 @@ import json
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Any, Final, cast
 
@@ -24,9 +24,9 @@ from ..home.served_files import INDEX, ServedFile, ServedIndex, read_metadata
 from ..learning.encoded_dataset import InputConventions, NumberConvention, OwnValues
 from ..learning.export.formats import CARD, build_model, list_arrays
 from ..learning.fitted_models import Model
-from ..learning.input_limits import InputLimits, find_input_limits
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.io.source_spec import FileStamp, stat_source
+from .predictor import Predictor
 from .requests import REPORT_KEY
 
 CONTENTS: Final = "chinwag.contents"
@@ -56,7 +56,7 @@ class ServedTarget:
         return str(self.model.about.get("variant", "shared"))
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(frozen=True, eq=False)
 class ServedModel:
     """The served models of a task by the index of their target, and the way to read new rows."""
 
@@ -69,18 +69,27 @@ class ServedModel:
     def first(self) -> ServedTarget:
         return self.targets[min(self.targets)]
 
-    def find_limits(self) -> InputLimits:
-        """Return the limits beyond which a row gets no prediction on this device."""
-        own_values = self.conventions.own_values if self.conventions else None
-        return find_input_limits(self.first.model, own_values)
+    @cached_property
+    def predictor(self) -> Predictor:
+        """The predictor of rows that have the task's column names and units."""
+        return self.build_predictor({})
 
-    def with_shared(self, shared: Model) -> ServedModel:
-        """Return a copy that serves the newest shared model of a task with one target."""
-        target = replace(self.first, model=shared)
-        if self.first.variant != "shared":
-            margins = target.shared_imputed_margins
-            target = replace(target, margin=target.shared_margin, imputed_margins=margins)
-        return replace(self, targets={0: target})
+    def build_predictor(self, mapping: Mapping[str, str]) -> Predictor:
+        """Return the predictor of a file, which is read with the device's `mapping`."""
+        models = [target.model for target in self.targets.values()]
+        return Predictor.build(models, self.conventions, mapping)
+
+
+@lru_cache(maxsize=2)
+def replace_shared(served: ServedModel, shared: Model) -> ServedModel:
+    """Return a copy that serves the newest shared model of a task with one target. It is cached,
+    so that its predictor is built once.
+    """
+    target = replace(served.first, model=shared)
+    if served.first.variant != "shared":
+        margins = target.shared_imputed_margins
+        target = replace(target, margin=target.shared_margin, imputed_margins=margins)
+    return replace(served, targets={0: target})
 
 
 class _ModelEntry(msgspec.Struct, frozen=True):
@@ -112,6 +121,8 @@ class _Contents(msgspec.Struct, frozen=True):
     """The last three fields of the conventions, which a release that predates them would refuse
     there after a rollback.
     """
+    furthest_classes: Mapping[str, tuple[int, int]] = {}
+    """The last field of the own values, for the same reason."""
 
 
 def store_served_model(
@@ -177,13 +188,15 @@ def _encode(served: ServedModel, index: ServedIndex, report: Mapping[str, Any] |
         )
     conventions = served.conventions or InputConventions({}, {})
     older = cast(InputConventions, conventions[:-3])
+    own = conventions.own_values
     contents = _Contents(
         entries,
         served.form,
         older,
         conventions.numbers,
         conventions.unlisted,
-        conventions.own_values,
+        own and cast(OwnValues, own[:-1]),
+        own.furthest_classes if own else {},
     )
     metadata = {
         CARD: entries[min(entries)].model.card,
@@ -220,7 +233,10 @@ def _decode(task: Task, content: bytes) -> ServedModel:
             entry.shared_margin,
             entry.shared_imputed_margins,
         )
+    own_values = contents.own_values and contents.own_values._replace(
+        furthest_classes=contents.furthest_classes
+    )
     conventions = contents.conventions and contents.conventions._replace(
-        numbers=contents.numbers, unlisted=contents.unlisted, own_values=contents.own_values
+        numbers=contents.numbers, unlisted=contents.unlisted, own_values=own_values
     )
     return ServedModel(task, targets, contents.form, conventions)

@@ -187,6 +187,8 @@ def test_numbers_written_as_text_are_read_as_in_a_file():
 def test_one_instant_has_one_prediction_in_every_time_zone(tmp_path, month):
     import pandas as pd
 
+    from peer.client.models import ExportedModel
+    from peer.client.training_rows import load_predictor
     from peer.learning.export.formats import load
     from peer.worker.file_prediction import predict_table
 
@@ -206,5 +208,6 @@ def test_one_instant_has_one_prediction_in_every_time_zone(tmp_path, month):
         local.strftime("%Y-%m-%d %H:%M"),
     ]
     (tmp_path / "new.csv").write_text("time\n" + "\n".join(cells))
-    rows = predict_table(load(tmp_path / "load.npz"), str(tmp_path / "new.csv"), {}, "-", None)[1]
+    predictor = load_predictor(ExportedModel(load(tmp_path / "load.npz"), tmp_path, {}))
+    rows = predict_table(predictor, str(tmp_path / "new.csv"), "-", None).rows
     assert [float(row[-1]) for row in rows] == pytest.approx([expected] * 3)

@@ -107,8 +107,8 @@ def test_word_in_place_of_a_number_gets_no_prediction(home, n_rows):
     assert len(model.predict(frame.replace("ERR", ""))) == len(frame)
 
 
-def test_value_beyond_the_limits_is_predicted_only_on_request(home):
-    frame = pd.DataFrame({"rpm": 1460, "temp": [29.0, 1e7]})
+def test_code_beyond_the_limits_is_predicted_only_on_request(home):
+    frame = pd.DataFrame({"rpm": 1460, "temp": [29.0, 65535]})
     with pytest.raises(ValueError, match=r"keep_outliers=\['temp'\]") as raised:
         chinwag.load_model("lda", home=home).predict(frame)
     assert raised.value.rows == [1]

@@ -160,6 +160,8 @@ def run_device(folder):
             device.type_in(
                 "task", "new", name, "--data", device.pump.path, "--yes", *options.split()
             )
+            if name == "asked":  # The partner does not join it.
+                device.type_in("model", "use", name, "local")
             device.type_in("publish", name, "--topic", name, *["--listen"] * (name == "asked"))
 
         addresses = device.control.get("/status")["addresses"]

@@ -57,7 +57,15 @@ def test_error_code_is_withdrawn_or_flagged_without_its_value(device, code, is_w
             assert payload == format_withdrawal(REFUSED)
             continue
         assert payload["is_doubtful"] is True
-        assert payload.keys() <= {"answer", "margin", "is_imputed", "is_doubtful"}
+        assert payload.keys() <= {
+            "answer",
+            "margin",
+            "is_imputed",
+            "is_doubtful",
+            "is_distant",
+            "variant",
+            "epoch",
+        }
     pump.recover()
     assert device.read_retained("newest")["is_doubtful"] is False
 

@@ -229,8 +229,9 @@ def export(
 ) -> None:
     """Export the model of TASK to FILE.
 
-    That is the shared model, unless you have chosen another by name. A model card is written next
-    to it, as JSON and as HTML.
+    That is the shared model, unless you have chosen another by name. Until a joint model exists,
+    the command fails, or on a device that is alone in its network writes the local model under that
+    name. A model card is written next to it, as JSON and as HTML.
 
     \b
     safetensors  the parameters; load them with chinwag predict --model FILE
@@ -244,6 +245,7 @@ def export(
     from ...client.file_replacement import is_stream
     from ...client.output_files import OutputWriter, has_signature
     from ...client.task_lookup import describe_model_caveat
+    from ...core.model_jobs import explain_missing_joint_model
     from ...learning.export.formats import (
         can_reveal_rows,
         list_derived_inputs,
@@ -252,6 +254,7 @@ def export(
     )
     from ...reports.card_html import render_model_card
     from ..tasks.custom_models import export_custom
+    from .participants import load_device_names
 
     out = get_output()
     extension = target.suffix.removeprefix(".")
@@ -278,12 +281,17 @@ def export(
     variant = resolve_variant(use, personalized)
     task_id, definition, saved = load_saved_task(out.home, task, for_model=True)
     table = open_data_sources(out.home, saved).table(task_id, definition.name)
-    if variant is None and table.is_variant_private:
+    is_kept_private = variant is None and table.is_variant_private
+    if is_kept_private:
         variant = "shared"
+    stored = select_target_model(load_served_model(out.home, task, variant), column)
+    is_substitute = (variant or table.variant) == "shared" and not stored.has_joint_model
+    if is_substitute and len(load_device_names(out.home, saved)) > 1:
+        raise explain_missing_joint_model(stored.task.name)
+    if is_kept_private and stored.has_joint_model:
         out.note(
             "This device serves the auto model, which can reveal its rows. The file holds the shared model, unless you add --use auto."
         )
-    stored = select_target_model(load_served_model(out.home, task, variant), column)
     card = _build_model_card(stored, out.home)
     content = serialize_model(stored.model, form, card, stored.conventions)
     files = {target: content}
@@ -305,6 +313,7 @@ def export(
         "page": str(page_path.absolute()) if page_path in files else None,
         "bytes": len(content),
         "variant": card["variant"],
+        "epoch": card["epoch"],
     }
     if stored.version is not None:
         result["model_version"] = stored.version
@@ -314,7 +323,7 @@ def export(
         if stored.fallback_note:
             out.note(stored.fallback_note)
         caveat = describe_model_caveat(stored.saved, stored.task_id, stored.task)
-        if caveat is None or card["variant"] != "shared":
+        if caveat is None or stored.model.about.get("variant", "shared") != "shared":
             out.note(f"This is the {card['variant']} model.")
         if caveat is not None:
             out.note(caveat)
@@ -376,7 +385,7 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
         epsilon = None  # The local model of a task that still waits has no noise.
     return {
         **stored.model.describe(),
-        "variant": stored.model.about.get("variant", "shared"),
+        "variant": stored.variant,
         "id": stored.task_id.hex(),
         "about": stored.task.about,
         "protocol": "secure-aggregation" if stored.task.has_private_sums else stored.task.protocol,
@@ -384,7 +393,7 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
         "privacy": stored.task.privacy,
         "disclosures": [kind.value for kind in Kind if kind in record.kinds],
         "encoding": stored.task.encoding,
-        "epoch": stored.result.epoch.number,
+        "epoch": stored.epoch,
         "took_part": list_participants(home, stored, names),
         "scores": scores,
         **describe_risk_model(home, stored),

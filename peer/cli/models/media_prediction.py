@@ -38,6 +38,7 @@ from ...tabular.io.output_format import OutputFormat, choose_output_format, make
 from ...tabular.io.table import read_table
 from ...terminal.output import CommandOutput
 from ...worker.file_prediction import format_predictions, list_output_names
+from ...worker.predictor import apply_model
 from ..datasets.media import load_with_spinner, obtain_task_encoder, show_progress, update_table
 from .input_source import open_source
 from .input_stream import write_rows
@@ -77,7 +78,8 @@ class _PredictionColumns:
 
     def format(self, vectors: Sequence[NDArray[np.int16]]) -> list[list[str]]:
         X = np.array(vectors) / VECTOR_UNITS
-        columns = format_predictions(self.model, X, self.style, self.with_probabilities)
+        output = apply_model(self.model, X, np.ones(len(X), dtype=bool))
+        columns = format_predictions(self.model, output, self.style, self.with_probabilities)
         lines = [list(cells) for cells in zip(*columns, strict=True)]
         if not self.model.task.is_classification:
             return lines

@@ -138,7 +138,7 @@ def publish(
             "the broker can read them, and a forecast reveals the recent readings."
         )
     if listen and not is_forecast:
-        message += " The answers come from the shared model, unless you have chosen another with chinwag model use."
+        message += " The answers come from the shared model, unless you have chosen another with chinwag model use. With other devices in the network, there are none until a joint model exists."
     out.print_result({"task": before.name, "publish": publisher}, message)
     out.note(
         "The discovery messages for Home Assistant need write access to homeassistant/#. If no "

@@ -58,6 +58,13 @@ model_file_option = click.option(
     help="Use an exported model file, in any format, instead of this device's model.",
 )
 
+keep_outliers_option = click.option(
+    "--keep-outliers",
+    metavar="COLUMN",
+    multiple=True,
+    help="Predict even where the model has learned from nothing like the values of COLUMN.",
+)
+
 
 @click.command(cls=Command, short_help="Make predictions for the rows of a file.")
 @click.argument("file")
@@ -76,12 +83,7 @@ model_file_option = click.option(
     is_flag=True,
     help="Also add the probability of each class, in columns named probability_CLASS.",
 )
-@click.option(
-    "--keep-outliers",
-    metavar="COLUMN",
-    multiple=True,
-    help="Predict even where the model has learned from nothing like the values of COLUMN.",
-)
+@keep_outliers_option
 @sheet_option
 @model_file_option
 @add_variant_options
@@ -119,13 +121,14 @@ def predict(
 
     Empty cells and unknown categories are imputed. A row gets an empty prediction if it has no
     input, or a value that is unreadable or unlike all that the model has learned from. The exit
-    code is then 6.
+    code is then 6. A distant value keeps its answer, with a note, if it lies on the side of an
+    alarm that the model raises, or if a regression hardly depends on it.
 
     A model of pictures, sounds or text also takes files and folders, and writes one line per file.
     Its last column, `unfamiliar`, is true for an input that resembles none of the classes. A
     terminal shows "None of these" for it.
     """
-    from ...client.training_rows import build_input_mapping, load_limits, restore_input_header
+    from ...client.training_rows import load_predictor, restore_input_header
     from ...worker.file_prediction import predict_table
     from .input_source import check_output, name_input, open_source, show_progress
     from .input_stream import answer_standard_input, write_rows
@@ -153,7 +156,7 @@ def predict(
     reject_vertical_options()
     loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
     reject_forecast(loaded.task)
-    per_target = getattr(loaded, "per_target", ())
+    per_target = loaded.per_target
     if probabilities and not any(
         model.task.is_classification for model in (loaded.model, *per_target)
     ):
@@ -164,12 +167,10 @@ def predict(
     chosen_form = form if is_given("form") else None
     predict_source = partial(
         predict_table,
-        loaded.model,
-        mapping=build_input_mapping(loaded),
+        load_predictor(loaded, keep_outliers),
         target=target,
         form=chosen_form,
-        per_target=per_target,
-        limits=load_limits(loaded, keep_outliers),
+        has_several_targets=bool(per_target),
         with_probabilities=probabilities,
     )
     media = _open_media_model(out, loaded, text, encoder, sheet)
@@ -215,14 +216,18 @@ def predict(
             "task": loaded.task.name,
             "rows": count,
             "out": str(Path(target).absolute()),
-            "epoch": loaded.epoch,
+            **_identify_model(loaded),
         }
-        if isinstance(loaded, StoredModel) and loaded.version is not None:
-            result["model_version"] = loaded.version
         out.print_result(result, f"{plural(count, 'row')} predicted into {target}")
     _note_model(out, loaded)
     for line in loaded.describe_targets() if isinstance(loaded, StoredModel) else ():
         out.note(line)
+
+
+def _identify_model(loaded: StoredModel | ExportedModel) -> dict[str, Any]:
+    """Return the JSON fields that name the model behind an answer."""
+    version = {} if loaded.version is None else {"model_version": loaded.version}
+    return {"variant": loaded.variant, "epoch": loaded.epoch, **version}
 
 
 def _open_media_model(
@@ -265,6 +270,7 @@ def _reject_more_files(files: tuple[str, ...]) -> None:
     metavar="COLUMN",
     help="For a task with several targets, the one to score (default: the first).",
 )
+@keep_outliers_option
 @text_option
 @encoder_option
 def evaluate(
@@ -275,6 +281,7 @@ def evaluate(
     use: str | None,
     personalized: bool,
     target: str | None,
+    keep_outliers: tuple[str, ...],
     text: str | None,
     encoder: str | None,
 ) -> None:
@@ -284,16 +291,13 @@ def evaluate(
     Each metric comes with a 95 % interval and the score of a trivial baseline. FILE should hold
     rows that were not used for training, and a warning says how many of this device's training rows
     it has. For two classes, a table shows what several decision thresholds find and flag wrongly.
+
+    The scores cover the rows that `predict` answers. The first line counts the others.
     """
     from ...client.file_scores import predict_labelled_file
-    from ...client.training_rows import (
-        build_input_mapping,
-        count_training_rows,
-        restore_input_header,
-    )
+    from ...client.training_rows import count_training_rows, load_predictor, restore_input_header
     from ...learning.threshold_table import tabulate_thresholds
     from ...local_api.response_model import expand_records
-    from ...tabular.loader import read_rows
     from .input_source import open_source, show_progress
     from .threshold_display import format_thresholds
 
@@ -303,8 +307,10 @@ def evaluate(
     reject_forecast(loaded.task)
     # A threshold applies only to the first target of a task on this device.
     can_choose = exported is None and target in (None, loaded.task.target.name)
+    predictor = load_predictor(loaded, keep_outliers)
     if isinstance(loaded, StoredModel):
         loaded = select_target_model(loaded, target)
+        predictor = predictor.select_target(loaded.task.target.name)
     elif target not in (None, loaded.task.target.name):
         raise ControlError(f"The exported model does not predict {target!r}.", None, Exit.USAGE)
     if loaded.metric is None:
@@ -317,14 +323,12 @@ def evaluate(
     opened = open_source(file, sheet) if media is None else media.open_labelled(file)
     with opened as source, explain_missing_inputs(loaded, file):
         named = restore_input_header(out.home, loaded, source)
-        mapping = build_input_mapping(loaded)
+        with show_progress(out, "Scoring", source) as on_progress:
+            rows, predictions, n_refused = predict_labelled_file(predictor, named, on_progress)
         if loaded.task.has_target:
-            with show_progress(out, "Scoring", source) as on_progress:
-                rows, predictions = predict_labelled_file(loaded.model, named, mapping, on_progress)
             value = loaded.model.score_predictions(rows.y, predictions.predicted)
             n_trained = count_training_rows(out.home, loaded, rows, source)
         else:
-            rows = read_rows(loaded.task, named, mapping, allow_missing=True)
             value = loaded.model.score(rows)
             n_trained = 0
     for note in rows.notes:
@@ -334,12 +338,16 @@ def evaluate(
         "metric": loaded.metric,
         "score": value,
         "rows": len(rows),
+        "refused": n_refused,
+        "training_rows": n_trained,
+        **_identify_model(loaded),
     }
-    result["epoch"] = loaded.epoch
-    result["training_rows"] = n_trained
     lines = [
         f"{'R²' if loaded.metric == 'r2' else loaded.metric} {out.strong(format_score(value, loaded.metric))} on {plural(len(rows), 'row')}"
     ]
+    if n_refused:
+        total = plural(n_refused + len(rows), "row")
+        lines.insert(0, f"No prediction for {n_refused:,} of {total}. The scores cover the others.")
     if n_trained:
         lines.append(
             f"Warning: {n_trained:,} of these rows were used for training, so the scores are too optimistic. "
@@ -356,7 +364,7 @@ def evaluate(
         lines += align_columns(table)
     if loaded.task.has_target:
         fields, details = _evaluate_predictions(loaded.model, rows, predictions)
-        result = result | fields | {"variant": loaded.model.about.get("variant", "shared")}
+        result = result | fields
         lines = lines + details
         thresholds = tabulate_thresholds(loaded.model, predictions)
         result["thresholds"] = expand_records(thresholds)

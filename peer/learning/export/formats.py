@@ -37,8 +37,9 @@ from ...text.install_advice import format_install_command
 from ..encoded_dataset import InputConventions, NumberConvention
 from ..errors import DataError
 from ..fitted_models import REGIONS, Classifier, Model, form_of
-from ..input_limits import INPUT_LIMITS, find_input_limits
+from ..input_limits import INPUT_LIMITS, add_own_sides, find_input_limits
 from ..pooled_classes import POOLED_CLASSES
+from ..stats.alarm_classes import FURTHEST_CLASSES
 from ..stats.sufficient_statistics import Floats
 from ..unfamiliar_inputs import restore_regions
 from ..variants.adapted_models import FORM as ADAPTED_FORM
@@ -106,11 +107,19 @@ def serialize_model(
     if conventions is not None and conventions.date_orders:
         card = {**card, "date_orders": dict(conventions.date_orders)}
     if conventions is not None and conventions.numbers and model.task.epsilon is None:
-        card = {**card, "number_formats": dict(conventions.numbers)}
-    if conventions is not None and conventions.own_values and model.task.epsilon is None:
-        card = {INPUT_LIMITS: find_input_limits(model, conventions.own_values), **card}
-        if conventions.missing_words:
-            card = {**card, "missing_words": dict(conventions.missing_words)}
+        confirmed = conventions.own_values.confirmed if conventions.own_values else ()
+        numbers = {
+            name: each.accept_codes() if name in confirmed else each
+            for name, each in conventions.numbers.items()
+        }
+        card = {**card, "number_formats": numbers}
+    own = conventions.own_values if conventions and model.task.epsilon is None else None
+    if model.task.forecast is None:
+        card = {INPUT_LIMITS: find_input_limits(model, own), **card}
+    if sides := add_own_sides(model, own).about.get(FURTHEST_CLASSES):
+        card = {**card, FURTHEST_CLASSES: sides}
+    if own is not None and own.missing_words:
+        card = {**card, "missing_words": dict(own.missing_words)}
     if conventions is not None and conventions.date_ranges and model.task.epsilon is None:
         # The first and last day belong to single rows, so a file that may be passed on gets only
         # their months.

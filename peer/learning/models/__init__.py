@@ -17,7 +17,8 @@ from ..learned_ranges import compute_learned_ranges
 from ..learners.layers import Learner
 from ..model_plugins import find_plugin
 from ..pooled_classes import POOLED_CLASSES, PooledClasses
-from ..stats.class_ranges import CLASS_RANGES, compute_class_ranges
+from ..stats.alarm_classes import ALARM_CLASSES, list_alarm_classes
+from ..stats.class_ranges import compute_class_ranges
 from ..stats.pooled_moments import counts_of
 from ..stats.sufficient_statistics import estimate_peer_count, pooled_rows
 from ..unfamiliar_inputs import fit_regions
@@ -100,14 +101,14 @@ def fit(
     if regions is not None:
         about[REGIONS] = regions
     about |= compute_learned_ranges(task, statistics)
-    if class_ranges := compute_class_ranges(task, statistics):
-        about[CLASS_RANGES] = class_ranges
+    about |= compute_class_ranges(task, statistics)
     kind = kind_of(task)
     if task.is_classification and "counts" in statistics:
         counts = counts_of(statistics)
         shares = counts / counts.sum()
         scores = kind.score_priors(task, shares)
         about[POOLED_CLASSES] = PooledClasses(tuple(shares.tolist()), tuple(scores.tolist()))
+        about[ALARM_CLASSES] = list_alarm_classes(counts)
     return kind.fit(task, statistics, weights, about)
 
 

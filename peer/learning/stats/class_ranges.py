@@ -6,13 +6,14 @@ and on which side, to devices that have never seen it.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
+from .alarm_classes import FURTHEST_CLASSES, find_furthest_classes
 from .sufficient_statistics import Floats, estimate_peer_count, nullable_columns, units
 from .unit_mismatch import list_measurements, read_squares
 
@@ -33,8 +34,10 @@ MIN_POOLED_DEVIATIONS: Final = 2.0
 """The least such distance in pooled deviations, for a column that is constant within a class."""
 
 
-def compute_class_ranges(task: Task, statistics: Arrays) -> dict[str, list[float]]:
-    """Return the range of each measured feature that varies, or {} without exact class moments."""
+def compute_class_ranges(task: Task, statistics: Arrays) -> dict[str, Any]:
+    """Return the entries of `Model.about` with the range and the furthest classes of each measured
+    feature that varies, or {} without exact class moments.
+    """
     has_class_sums = (
         task.is_classification and "sums" in statistics and statistics["sums"].ndim == 2
     )
@@ -47,7 +50,8 @@ def compute_class_ranges(task: Task, statistics: Arrays) -> dict[str, list[float
     counts = np.repeat(statistics["counts"][:, None], n_columns, axis=1)
     counts[:, nullable] = statistics["sums"][:, n_columns:]
     # The statistics are averages over the devices. Less than half a row is a rounding error.
-    is_present = counts * (estimate_peer_count(statistics) or 1.0) >= 0.5
+    n_rows = counts * (estimate_peer_count(statistics) or 1.0)
+    is_present = n_rows >= 0.5
     total = np.where(is_present.any(axis=0), counts.sum(axis=0), np.inf)
     mean = sums.sum(axis=0) / total
     divisors = np.where(is_present, counts, np.inf)
@@ -68,12 +72,14 @@ def compute_class_ranges(task: Task, statistics: Arrays) -> dict[str, list[float
     table = np.column_stack(
         [middle + half * (mean + low), middle + half * (mean + high), half * within]
     )
-    return {
-        # A model file must not depend on a platform's rounding.
-        name: [float(f"{value:.6g}") for value in table[index].tolist()]
-        for index, name in list_measurements(task).items()
-        if index < n_columns and high[index] > low[index]
-    }
+    ranges = {}
+    sides = {}
+    for k, name in list_measurements(task).items():
+        if k < n_columns and high[k] > low[k]:
+            # A model file must not depend on a platform's rounding.
+            ranges[name] = [float(f"{value:.6g}") for value in table[k].tolist()]
+            sides[name] = list(find_furthest_classes(offsets[:, k], n_rows[:, k], within[k]))
+    return {CLASS_RANGES: ranges, FURTHEST_CLASSES: sides} if ranges else {}
 
 
 def _root(values: Floats) -> Floats:

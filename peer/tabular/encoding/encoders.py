@@ -147,7 +147,7 @@ def add_conventions(
             **mapping,
             FACTS_KEY: msgspec.json.encode(facts).decode(),
         }
-        conventions = widen_to_pooled_ranges(conventions, model)
+        conventions = widen_to_pooled_ranges(conventions, model, mapping)
     ranges = {name + RANGE_KEY_SUFFIX: text for name, text in conventions.date_ranges.items()}
     orders = {name + ORDER_KEY_SUFFIX: text for name, text in conventions.date_orders.items()}
     numbers = {
@@ -182,6 +182,8 @@ class ColumnEncoder(Protocol):
     """Interface for encoding one table column as one or more numeric features."""
 
     columns: Sequence[Column]
+    is_doubtful: NDArray[np.bool_]
+    """The cells of the last call of `encode` that are unlike those of the training rows."""
 
     def encode(self, cells: Sequence[str]) -> NDArray[Any]:
         """Encode cells as an array of shape (n, len(columns)), with NaN for missing values."""
@@ -215,6 +217,7 @@ class CategoryEncoder:
         self._facts = facts or ModelFacts()
         self.unlisted: set[str] = set()
         """The keys of the unlisted categories encoded so far."""
+        self.is_doubtful = np.zeros(0, dtype=bool)
         self._has_decimal_comma = has_decimal_comma
         self._overrides = {
             card_key(text, has_decimal_comma): card_key(meaning)
@@ -245,7 +248,9 @@ class CategoryEncoder:
             for key in keys
         ]
         encoded = np.array(values, dtype=np.int8).reshape(-1, len(self.columns))
-        return encoded[factorize(cells).indices]
+        indices = factorize(cells).indices
+        self.is_doubtful = np.array([key in self.unlisted for key in keys], dtype=bool)[indices]
+        return encoded[indices]
 
     def _resolve_category(self, cell: str, rows: int) -> str:
         """Return the normalized category for a cell value.
@@ -336,6 +341,7 @@ class DateEncoder:
         """The positions of the cells that were no dates in the last call of `encode`."""
         self.placeholder_rows: dict[str, list[int]] = {}
         """The positions of each of its dates, such as 9999-12-31, that stands for no day."""
+        self.is_doubtful = np.zeros(0, dtype=bool)
         self._example: tuple[str, str, str] | None = None
         """An ambiguous date as (original text, chosen date, alternative date)."""
         self._serial: tuple[str, str] | None = None
@@ -354,11 +360,6 @@ class DateEncoder:
         """The name of the order in which the dates are read, or "" if they show none."""
         return self._form.order_name if self._form else ""
 
-    @property
-    def has_doubtful_values(self) -> bool:
-        """True if a cell was no date, a placeholder, or far from the training rows' dates."""
-        return bool(self._invalid.count or self._describe_distant_dates(None))
-
     def encode(self, cells: Sequence[str]) -> Floats:
         if self._overrides:
             cells = [self._overrides.get(cell, cell) for cell in cells]
@@ -368,6 +369,8 @@ class DateEncoder:
         self.invalid_rows = [k for k in unread if cells[k].lower() not in NUMERIC_MISSING]
         for k in self.invalid_rows:
             self._invalid.add(cells[k])
+        self.is_doubtful = np.zeros(len(cells), dtype=bool)
+        self.is_doubtful[self.invalid_rows] = True
         if self._serial is None:
             found = (
                 (cell, str(moment)[:10])
@@ -387,6 +390,9 @@ class DateEncoder:
             self.day_counts.add(days[~np.isnat(timestamps)])
             is_suspect = ~np.isnat(timestamps) & ~np.isin(days, self._confirmed_days)
             is_placeholder = is_suspect & mark_placeholders(days, self._trained)
+            self.is_doubtful |= is_placeholder
+            if self._trained is not None:
+                self.is_doubtful |= ~np.isnat(timestamps) & self._trained.is_far_from(days)
             self.placeholder_rows = {}
             for row in np.flatnonzero(is_placeholder).tolist():
                 self.placeholder_rows.setdefault(format_day(int(days[row])), []).append(row)

@@ -16,7 +16,7 @@ from protocol.wire import Text, WireError
 
 from ...learning.encoded_dataset import MAX_VALUE, InputConventions, OwnValues
 from ...learning.errors import DataError
-from ...learning.stats.sufficient_statistics import Floats
+from ...learning.stats.sufficient_statistics import Floats, get_clipping_bounds
 from ...learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
 from ...text.cell_text import MISSING, parse_float
 from ...text.user_messages import join_messages
@@ -161,20 +161,17 @@ class FeatureBuilder:
             numbers=self._mapped.learn_number_conventions(samples),
         )
 
-    def has_doubtful_values(self) -> bool:
-        """Return True if a value so far was invalid, beyond its range, an unknown category or a
-        distant date. Notes on the file's formats do not count.
+    def mark_doubtful(self, X: Floats) -> NDArray[np.bool_]:
+        """Return a mask of the rows with a clipped value, an unknown category or an odd date. `X`
+        (n, d) holds the features of the last block.
         """
-        is_beyond_range = any(counts.total() for counts in self._beyond_range)
-        is_unknown = any(
-            isinstance(encoder, CategoryEncoder) and encoder.unlisted
-            for _, encoder in self._encoders
-        )
-        has_odd_date = any(
-            isinstance(encoder, DateEncoder) and encoder.has_doubtful_values
-            for _, encoder in self._encoders
-        )
-        return bool(self._invalid) or is_beyond_range or is_unknown or has_odd_date
+        is_doubtful = np.zeros(len(X), dtype=bool)
+        bounds = get_clipping_bounds(self._task)
+        if bounds is not None:
+            is_doubtful |= ((bounds[0] > X) | (bounds[1] < X)).any(axis=1)
+        for _, encoder in self._encoders:
+            is_doubtful |= encoder.is_doubtful
+        return is_doubtful
 
     def notes(self) -> list[str]:
         """Return notes for the user on invalid, clipped and unknown values."""

@@ -12,13 +12,19 @@ from typing import Final
 
 import msgspec
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.cards.tasks import Column
 
 from ...learning.encoded_dataset import InputConventions, NumberConvention
 from ...learning.fitted_models import Model
 from ...learning.learned_ranges import estimate_pooled_ranges
-from ...learning.missing_value_codes import CODES, LARGE_CODES, USUAL_DEVIATIONS
+from ...learning.missing_value_codes import (
+    AUTOMATIC_CODE_LIMIT,
+    CODES,
+    LARGE_CODES,
+    USUAL_DEVIATIONS,
+)
 from ...learning.stats.sufficient_statistics import Floats
 from ..io.cells.fast_numbers import NumberCells
 from ..mapping.column_names import UNIT_KEY_SUFFIX
@@ -31,6 +37,8 @@ FAR_DEVIATIONS: Final = 12.0
 """The distance from the mean, in standard deviations, beyond which a code is missing. It leaves
 room for a site with 1 % of the rows whose values are ten times those of the others.
 """
+
+_LARGE_CODE_ARRAY: Final = np.array(sorted(LARGE_CODES))
 
 TAIL_FACTOR: Final = 1.5
 """The multiple of the most extreme value's distance from the mean that a long tail may reach."""
@@ -73,14 +81,21 @@ def learn_feature_conventions(columns: Sequence[Column], X: Floats) -> dict[str,
     }
 
 
-def widen_to_pooled_ranges(conventions: InputConventions, model: Model) -> InputConventions:
-    """Return conventions under which no code is distant that another device may have measured."""
-    if round(model.about.get("peers") or 1) <= 1:
-        return conventions
+def widen_to_pooled_ranges(
+    conventions: InputConventions, model: Model, mapping: Mapping[str, str]
+) -> InputConventions:
+    """Return conventions under which no code is distant that another device may have measured.
+
+    A column that has no convention, as in a model of simulated devices, gets the pooled range.
+    """
     numbers = dict(conventions.numbers)
+    is_joint = round(model.about.get("peers") or 1) > 1
     for name, (low, high) in estimate_pooled_ranges(model, FAR_DEVIATIONS).items():
         own = numbers.get(name)
-        if own is None:
+        if own is None and name + UNIT_KEY_SUFFIX not in mapping:
+            lowest = max(low, AUTOMATIC_CODE_LIMIT) if low + high >= 0.0 else low
+            numbers[name] = NumberConvention("", False, (), lowest, high)
+        if own is None or not is_joint:
             continue
         # A range is symmetric about the mean, so its lower end is no evidence of negative values.
         lowest = 0.0 if own.low >= 0.0 and low + high >= 0.0 else low
@@ -109,15 +124,37 @@ def list_missing_codes(convention: NumberConvention) -> set[float]:
     return {*list_unusual_codes(LARGE_CODES, convention.low, convention.high), *convention.codes}
 
 
+def mark_distant_codes(convention: NumberConvention, values: Floats) -> NDArray[np.bool_]:
+    """Return a mask of the `values` (n,) that are large codes beyond the plausible range."""
+    is_distant = (values < convention.low) | (values > convention.high)
+    if is_distant.any():
+        is_distant &= np.isin(values, _LARGE_CODE_ARRAY)
+    return is_distant
+
+
+def accept_codes(mapping: Mapping[str, str], names: Collection[str]) -> dict[str, str]:
+    """Return a mapping under which the named columns have only the automatic distant codes."""
+    accepted = dict(mapping)
+    for name, convention in parse_conventions(mapping).items() if names else ():
+        if name in names:
+            accepted[name + FORMAT_KEY_SUFFIX] = msgspec.json.encode(
+                convention.accept_codes()
+            ).decode()
+    return accepted
+
+
 def list_unusual_codes(values: Iterable[float], low: float, high: float) -> list[float]:
     """Return the large codes among `values` that lie outside a range."""
     return sorted(code for code in LARGE_CODES.intersection(values) if not low <= code <= high)
 
 
 def has_only_measurements(columns: Iterable[Sequence[str]], mapping: Mapping[str, str]) -> bool:
-    """Return True if the cells of one row are plain numbers, none of which could be a code."""
+    """Return True if all cells are plain numbers, none of which could be a code."""
     codes = LARGE_CODES.union(*(each.codes for each in parse_conventions(mapping).values()))
-    return all(isinstance(cells, NumberCells) and cells.values[0] not in codes for cells in columns)
+    return all(
+        isinstance(cells, NumberCells) and codes.isdisjoint(cells.values.tolist())
+        for cells in columns
+    )
 
 
 def parse_conventions(mapping: Mapping[str, str]) -> dict[str, NumberConvention]:

@@ -5,6 +5,7 @@ models. Inputs are not stored.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
@@ -14,13 +15,17 @@ from starlette.routing import Route
 
 from ...core.jobs import JobResult
 from ...core.model_jobs import (
+    REFUSAL,
     DescribeForm,
+    ExportModel,
     FilePredicted,
     ModelQuery,
+    PredictFile,
     PredictRow,
     PredictRows,
     RowPredicted,
     RowsPredicted,
+    explain_missing_joint_model,
 )
 from ...learning.embeddings import Embedding, parse_embedding
 from ...schemas.requests import RequestModel
@@ -36,10 +41,7 @@ if TYPE_CHECKING:
 Values = Mapping[str, str | int | float | None]
 
 MAX_ROWS: Final = 1000
-"""Number of rows in one request, which keep the trainer busy for about a second."""
-
-REFUSAL: Final = "The row has no input, or a value that is unreadable or unlike all that the model has learned from."
-"""The refusal for the holder of a prediction token. The owner's names this device's own values."""
+"""Number of rows in one request, which keep the trainer busy for about a tenth of a second."""
 
 
 class Question(RequestModel, frozen=True):
@@ -117,8 +119,10 @@ class Answers(ResponseModel, frozen=True, kw_only=True):
     `imputed` names the inputs that the row lacks, which the margin allows for. If `has_inputs` is
     false, it lacks all of them, apart from a time. If the row cannot be predicted, `refusal` says
     why, and every answer is null. `is_doubtful` is true if a value is a limit such as "<5", an
-    unknown category or clipped. `model_version` names a kept model that is served instead of the
-    newest. The holder of a prediction token gets no `alone` and no notes.
+    unknown category, clipped or distant. A row that `is_distant` keeps its answer although a value
+    lies beyond the training rows. `variant` and `epoch` name the model, and `model_version` a kept
+    one that is served instead of the newest. The holder of a prediction token gets no `alone` and
+    no notes.
     """
 
     now: Answer
@@ -127,16 +131,21 @@ class Answers(ResponseModel, frozen=True, kw_only=True):
     imputed: list[str]
     has_inputs: bool
     is_doubtful: bool
+    is_distant: bool
     refusal: str | None
     variant: str
+    epoch: int | None
     targets: list[TargetAnswers] | UnsetType = UNSET
     model_version: int | UnsetType = UNSET
 
 
 class AnswerList(ResponseModel, frozen=True):
-    """The answers to a list of rows, in their order."""
+    """The answers to a list of rows, in their order, and the `notes` on them all. Only the
+    first 20 odd rows have notes of their own.
+    """
 
     rows: list[Answers]
+    notes: list[str]
 
 
 async def run_model_job[R: JobResult](
@@ -148,7 +157,12 @@ async def run_model_job[R: JobResult](
     """
     task, card = resolve_task(daemon, request, for_model=True)
     is_published = request.scope.get(TOKEN_TASK) is not None
-    result = await daemon.ask_model(task, query, is_published=is_published)
+    turn = request.app.state.predictions.take_turn(request, task, has_token=is_published)
+    async with turn if isinstance(query, PredictRow | PredictRows | PredictFile) else nullcontext():
+        result = await daemon.ask_model(task, query, is_published=is_published)
+    if result is None and (is_published or isinstance(query, ExportModel)):
+        refusal = explain_missing_joint_model(card["name"])
+        raise RequestRefused(409, refusal.sentence, refusal.next, refusal.exit)
     if result is None:
         raise RequestRefused(
             409,

@@ -12,7 +12,7 @@ from peer.daemon.served_models import BURST_S, MAX_PAUSE_S, MIN_PAUSE_S, ServedM
 from peer.home.config import TaskTable
 from peer.home.served_files import RowsVersion, ServedFile, delete_served_files
 from peer.worker import jobs, serving
-from peer.worker.served_model import read_served_model
+from peer.worker.served_model import read_served_model, replace_shared
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
 
@@ -131,7 +131,7 @@ def test_stored_variant_holds_the_margin_of_the_shared_model(device):
     device.choose(use="shared")
     device.refresh()
     shared = read_served_model(device.file, TASK).first
-    replaced = stored.with_shared(shared.model).first
+    replaced = replace_shared(stored, shared.model).first
     assert stored.first.margin < shared.margin
     assert (replaced.margin, replaced.imputed_margins) == (shared.margin, shared.imputed_margins)
 

@@ -184,6 +184,22 @@ def test_stored_model_is_asked_beside_a_running_job(rows, tmp_path):
 
 
 @pytest.mark.slow
+def test_worker_that_hangs_in_a_prediction_is_replaced(rows, tmp_path, monkeypatch):
+    monkeypatch.setattr("peer.daemon.trainer.PREDICTION_LIMIT_S", 0.05)
+
+    async def use(trainer: Trainer) -> None:
+        await trainer.run(make_open_job(rows))
+        hanging = trainer._process
+        os.kill(hanging.pid, signal.SIGSTOP)
+        query = UseModel(CARD, Serving(), PredictRow({}), is_stored=True)
+        answer = await trainer.run(Train(ID, query))
+        assert "stored model" in answer.error
+        assert hanging.returncode == -signal.SIGKILL
+
+    with_trainer(use, home=tmp_path)
+
+
+@pytest.mark.slow
 def test_large_file_reports_read_progress(rows):
     header, *lines = Path(rows).read_text().splitlines()
     Path(rows).write_text("\n".join([header, *lines * (5 * 2**20 // len("".join(lines)))]) + "\n")

@@ -50,9 +50,10 @@ def draw_freezer(seed, n_faults, fault=FAULT, spread=40.0):
 
 def list_withheld(model, own_rows, values):
     own = None if own_rows is None else summarize_own_values(model.task, own_rows)
-    check = LimitCheck(model.task, find_input_limits(model, own))
+    check = LimitCheck(model, find_input_limits(model, own))
     X = np.array(values, dtype=float)[:, None]
-    return [values[row] for objection in check.inspect(X) for row in objection.rows]
+    rows = [row for objection in check.inspect(X) for row in objection.rows]
+    return [values[row] for row in sorted(rows)]
 
 
 @pytest.mark.parametrize("model", ["lda", "qda", "gaussian-nb", "logistic", "boosted-classifier"])
@@ -119,6 +120,22 @@ def test_whole_column_is_judged_only_in_a_batch_and_far_from_zero(deviation, n_v
     in_kg = (mass[:n_values] / 1000).tolist()
     assert list_withheld(fitted, None, in_kg) == (in_kg if is_withheld else [])
     assert list_withheld(fitted, None, [*in_kg, 4200.0]) == []
+
+
+@pytest.mark.parametrize(
+    ("values", "is_withheld"),
+    [
+        (np.linspace(113, 127, 12) / 1000, True),
+        (np.linspace(113, 127, 12) / 60, True),
+        (np.linspace(3, 9, 12), False),
+        (np.linspace(0.1199, 0.1201, 12), False),
+        (np.linspace(0.713, 0.727, 12), False),
+    ],
+)
+def test_other_unit_needs_a_factor_that_restores_mean_and_deviation(values, is_withheld):
+    flow = np.random.default_rng(0).normal(120, 7, 1500)
+    fitted = train_jointly("ridge", [Rows(flow[:, None], flow)])
+    assert len(list_withheld(fitted, None, values.tolist())) == 12 * is_withheld
 
 
 def test_idle_rows_that_the_device_has_learned_from_are_no_other_unit():

@@ -8,7 +8,15 @@ from peer.relay.prediction_messages import STALE, UNUSABLE, LatestPrediction
 
 NOW = 1_800_000_000.0
 HOUR_S = 3600
-SOUND = {"answer": 21.0, "margin": 0.5, "is_imputed": False, "is_doubtful": False}
+SOUND = {
+    "answer": 21.0,
+    "margin": 0.5,
+    "is_imputed": False,
+    "is_doubtful": False,
+    "is_distant": False,
+    "variant": "shared",
+    "epoch": None,
+}
 
 
 def predict(row_time, imputed=(), has_zone=False):

@@ -366,7 +366,7 @@ def test_only_transformers_with_a_metric_can_be_evaluated(
     assert found["score"] == pytest.approx(1.0)
 
 
-def test_invalid_cell_gets_no_prediction_but_is_scored_as_missing(
+def test_invalid_cell_gets_no_prediction_and_is_not_scored(
     chinwag: Run, held: Path, tmp_path: Path
 ) -> None:
     (tmp_path / "new.csv").write_text("Temp,rpm,fault\nwarm,1502,no\n,1460,yes\n")
@@ -375,8 +375,12 @@ def test_invalid_cell_gets_no_prediction_but_is_scored_as_missing(
     assert ran.code == 6
     assert "temp is 'warm', which cannot be read as a number" in ran.err
     scored = chinwag("evaluate", str(tmp_path / "new.csv"))
-    assert "accuracy 100 % on 2 rows" in scored.out
-    assert "temp: warm is not a number" in scored.err
+    first, second, *_ = scored.out.splitlines()
+    assert "1 of 2 rows" in first
+    assert second == "accuracy 100 % on 1 row"
+    assert "temp is 'warm'" in scored.err
+    (tmp_path / "new.csv").write_text("Temp,rpm,fault\nwarm,1502,no\n")
+    assert chinwag("evaluate", str(tmp_path / "new.csv")).code == 6
 
 
 def test_form_file_preserves_input_format(chinwag: Run, held: Path, tmp_path: Path) -> None:
@@ -603,8 +607,8 @@ def test_evaluate_and_the_card_know_the_training_rows(
     assert "Brier score" in (tmp_path / "model.html").read_text()
 
 
-def test_distant_value_keeps_its_line_and_is_predicted_on_request(chinwag, held, tmp_path):
-    (tmp_path / "new.csv").write_text("Temp,rpm\n29,1460\n29,1e7\n")
+def test_distant_code_keeps_its_line_and_is_predicted_on_request(chinwag, held, tmp_path):
+    (tmp_path / "new.csv").write_text("Temp,rpm\n29,1460\n29,65535\n")
     ran = chinwag("predict", str(tmp_path / "new.csv"))
     assert ran.code == 6
     assert [bool(row["prediction"]) for row in table(ran.out)] == [True, False]

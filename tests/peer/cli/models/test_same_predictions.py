@@ -320,7 +320,8 @@ def test_forecast_refuses_rows_and_agrees_with_its_exported_file(network, tmp_pa
     options = ["--forecast", "kw", "--map", "kw: readings=level", *OPEN]
     author("task", "new", "load", "--data", source, *options, "--yes")
     wait_for_task(author, "load", lambda task: task["peers"])
-    author("model", "export", "load", "-o", exported)
+    author("model", "export", "load", "-o", exported, code=1)
+    author("model", "export", "load", "--use", "local", "-o", exported)
 
     assert "forecast" in author("predict", source, "--task", "load", code=2).err
     assert "forecast" in author("publish", "load", "--listen", code=2).err
@@ -357,7 +358,8 @@ def test_waiting_tasks_serve_their_local_models(network, tmp_path):
             name,
             lambda task: task["peers"] == 1 and task["now"] == task["alone"] is not None,
         )
-        name_default_variant(network, name)
+        author("model", "export", name, "-o", tmp_path / "model.npz", code=1)
+        author("model", "use", name, "local")
         results = predict_everywhere(network, name, make_table(9, 4), tmp_path)
         expected = np.array(results["predict"], dtype=float)
         for interface, result in results.items():
@@ -371,6 +373,6 @@ def test_card_of_a_local_model_claims_no_privacy(network, tmp_path):
     author = network.sites[0]
     author("task", "new", "own-noise", "--model", "lda", "--target", "ill", *NOISY, "--yes")
     wait_for_task(author, "own-noise", lambda task: task["peers"] == 1)
-    author("model", "export", "own-noise", "-o", tmp_path / "model.npz")
+    author("model", "export", "own-noise", "--use", "local", "-o", tmp_path / "model.npz")
     card = json.loads((tmp_path / "model.json").read_text(encoding="utf-8"))
     assert (card["peers"], card["epsilon"]) == (1, None)

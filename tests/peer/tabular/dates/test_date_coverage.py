@@ -188,8 +188,8 @@ def test_row_with_a_distant_date_is_doubtful(make_task, make_file, day, is_doubt
     mapping = add_conventions({}, train.conventions)
     table = open_to_predict(task, make_file(format_table([day])), mapping)
     reader = PredictionInput(task, table, mapping)
-    [(row, _)] = reader.encode_blocks()
-    assert reader.is_doubtful(row) == is_doubtful
+    [(row, X)] = reader.encode_blocks()
+    assert reader.mark_doubtful(row, X).tolist() == [is_doubtful]
 
 
 @pytest.mark.parametrize(

@@ -30,6 +30,6 @@ def test_missing_inputs_are_found(make_task, columns, values, missing, has_input
     task = make_task(columns)
     reader = PredictionInput(task, open_manual_row(task, values, {}), {}, refused=RefusedRows())
     [(row, _)] = reader.encode_blocks()
-    assert reader.inputs.list_names(row) == missing
+    assert reader.inputs.list_names(row) == [missing]
     assert reader.inputs.mark_rows_without_inputs(row).tolist() == [not has_inputs]
     assert bool(reader.refused.lines) != has_inputs

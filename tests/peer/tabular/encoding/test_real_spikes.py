@@ -18,6 +18,7 @@ from peer.tabular.mapping.column_names import LEGACY_KEY
 from peer.worker.dataset_split import load_split
 from peer.worker.file_prediction import predict_table
 from peer.worker.jobs import fit_local_model
+from peer.worker.predictor import Predictor
 from protocol.cards.task_drafts import draft_private_task, draft_task
 from protocol.cards.tasks import Column, Target
 
@@ -149,14 +150,14 @@ def test_overflow_code_in_a_test_row_fits_a_secure_sum(column):
 def test_prediction_names_a_value_that_training_would_have_clipped(make_file):
     source = make_file(format_table(draw_heater([300])))
     model = fit_local_model(TASK, read_rows(TASK, source, {}))
-    table = predict_table(model, source, {}, "-", None)
+    table = predict_table(Predictor.build([model]), source, "-", None)
     assert list(table.rows)
     [note] = [note for note in table.notes if "No prediction" in note]
     assert note.startswith(f"watts is {draw_heater([300])[300, 0]:.12g},")
 
 
 def list_problems(model, X):
-    return [each.problem for each in LimitCheck(model.task, find_input_limits(model)).inspect(X)]
+    return [each.position for each in LimitCheck(model, find_input_limits(model)).inspect(X)]
 
 
 def test_prediction_is_silent_on_learned_spikes(make_file):
@@ -170,5 +171,4 @@ def test_model_with_noise_names_a_value_far_beyond_its_rows():
     parts = train_privately_alone(task, Rows(X, X.sum(axis=1)), Random(0).randbytes)
     model = fit(task, parts["statistics"])
     assert list_problems(model, X) == []
-    [note] = list_problems(model, np.array([[5050.0, 50.0]]))
-    assert note.startswith("watts is 5050,")
+    assert list_problems(model, np.array([[5050.0, 50.0]])) == [0]

@@ -6,18 +6,21 @@ from dataclasses import dataclass, replace
 import numpy as np
 import pytest
 
-from peer.client.raw_rows import RawRowEncoder
 from peer.learning.export.formats import load, serialize_model
 from peer.tabular.encoding.encoders import add_conventions
-from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
+from peer.tabular.entered_rows import open_entered_rows
+from peer.tabular.loader import open_to_predict, read_manual_row, read_rows, read_to_predict
+from peer.tabular.refused_rows import RefusedRows
 from peer.text.user_messages import get_options
 from peer.worker.jobs import fit_local_model
+from peer.worker.predictor import PredictionRun, Predictor
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
 
 TASK = draft_task((Column("x", True),), Target("y", ()), "ridge")
 
 MISSING = "missing, with a note"
+WITHHELD = "no prediction"
 NOTED = "a number, with a note"
 NUMBER = "a number, without a note"
 
@@ -53,21 +56,21 @@ HEAVY = uniform(20, 1400)
 
 CASES = {
     # Codes that lie near real values.
-    "blood pressure": Case(PRESSURE, 999, MISSING),
-    "blood pressure, another code": Case(PRESSURE, 777, MISSING),
-    "blood pressure, negative code": Case(PRESSURE, -99, MISSING),
-    "cholesterol": Case(normal(210, 42), 999, MISSING),
-    "narrow column at 400": Case(normal(400, 30), 999, MISSING),
-    "birth weight": Case(normal(3400, 450), 9999, MISSING),
-    "temperature": Case(normal(10, 6), -99.9, MISSING),
+    "blood pressure": Case(PRESSURE, 999, WITHHELD),
+    "blood pressure, another code": Case(PRESSURE, 777, WITHHELD),
+    "blood pressure, negative code": Case(PRESSURE, -99, WITHHELD),
+    "cholesterol": Case(normal(210, 42), 999, WITHHELD),
+    "narrow column at 400": Case(normal(400, 30), 999, WITHHELD),
+    "birth weight": Case(normal(3400, 450), 9999, WITHHELD),
+    "temperature": Case(normal(10, 6), -99.9, WITHHELD),
     "depth": Case(normal(-210, 42), -999, MISSING),
-    "signal strength": Case(normal(-70, 8), -200, MISSING),
-    "mild right skew": Case(skewed(60, 0.4), 999, MISSING),
+    "signal strength": Case(normal(-70, 8), -200, WITHHELD),
+    "mild right skew": Case(skewed(60, 0.4), 999, WITHHELD),
     "mild left skew": Case(skewed(-60, 0.4), -999, MISSING),
-    "sites that differ a little": Case(PRESSURE, 999, MISSING, normal(170, 25)),
+    "sites that differ a little": Case(PRESSURE, 999, WITHHELD, normal(170, 25)),
     "code at eight deviations": Case(normal(350, 80), 999, NOTED),
     "negative code beside a wide site": Case(LIGHT, -999, MISSING, HEAVY),
-    "larger code beside a wide site": Case(LIGHT, 99999, MISSING, HEAVY),
+    "larger code beside a wide site": Case(LIGHT, 99999, WITHHELD, HEAVY),
     # Real values that look like codes.
     "within the own values": Case(HEAVY, 999, NUMBER),
     "just beyond the own values": Case(uniform(20, 900), 999, NUMBER),
@@ -103,28 +106,39 @@ def train(make_file, case, n_rows, task=TASK):
     return model, rows.conventions
 
 
-def classify(X, notes, cell):
+def classify(value, notes, refused, cell):
     notes = [note for note in notes if note.startswith(f"x: {cell:g} ")]
-    choices = [get_options(note).get("map") for note in notes]
-    if np.isnan(X[0, 0]):
-        assert choices == [f"x:{cell:g}={cell:g}"]
+    if np.isnan(value):
         assert "counts as missing" in notes[0]
         return MISSING
-    assert X[0, 0] == cell
+    if refused.lines:
+        return WITHHELD
+    assert value == cell
     if not notes:
         return NUMBER
-    assert choices == [f"x:{cell:g}=NA"] or "pass NaN" in notes[0]
-    assert "was read as a number" in notes[0]
+    assert [get_options(note).get("map") for note in notes] == [f"x:{cell:g}=NA"]
     return NOTED
 
 
 def read_everywhere(make_file, model, conventions, cell):
-    """Return the readings of a cell in a file, in an entered row and in an array."""
-    mapping = add_conventions({}, conventions, model)
-    X, table = read_to_predict(model.task, make_file(format_table([cell]), "new.csv"), mapping)
-    entered = read_manual_row(model.task, {"x": cell}, mapping=mapping)
-    array = RawRowEncoder(model, mapping, mapping).remove_codes(np.array([[float(cell)]]))
-    return {classify(*result, cell) for result in ((X, table.notes), entered, array)}
+    """Return the readings of a cell in a file and in an entered row, before the model's limits are
+    applied. An array must be read alike, but gets no note on a number.
+    """
+    predictor = Predictor.build([model], conventions)
+    source = make_file(format_table([cell]), "new.csv")
+    tables = [open_to_predict(model.task, source, predictor.mapping)]
+    tables += open_entered_rows(model.task, [{"x": cell}], predictor.mapping)
+    readings = set()
+    for table in tables:
+        run = PredictionRun(predictor, RefusedRows())
+        reader = run.open(table)
+        [(_, X)] = reader.encode_blocks()
+        readings.add(classify(X.item(), reader.list_notes(), run.refused, cell))
+    run = PredictionRun(predictor, RefusedRows())
+    X, notes = run.remove_codes([1], np.array([[float(cell)]]))
+    of_array = classify(X.item(), notes, run.refused, cell)
+    assert {of_array} == {NUMBER if each == NOTED else each for each in readings}
+    return readings
 
 
 @pytest.mark.parametrize("n_rows", [60, 1500, 12_000])
@@ -141,7 +155,7 @@ def test_reading_does_not_depend_on_the_number_of_rows(make_file, name, n_rows):
     [
         ("blood pressure", NOTED),
         ("the light site of two", NOTED),
-        ("larger code beside a wide site", MISSING),
+        ("larger code beside a wide site", WITHHELD),
         ("air pressure", NUMBER),
     ],
 )
@@ -153,11 +167,11 @@ def test_model_without_a_deviation_allows_ten_times_the_mean(make_file, kind, na
     assert read_everywhere(make_file, model, conventions, case.cell) == {reading}
 
 
-def test_file_without_number_formats_notes_a_distant_code(make_file, tmp_path):
+def test_file_without_number_formats_withholds_a_distant_code(make_file, tmp_path):
     model, _ = train(make_file, CASES["blood pressure"], 1500)
     path = tmp_path / "model.npz"
     path.write_bytes(serialize_model(model, "npz", model.describe(), None))
-    assert read_everywhere(make_file, load(path), None, 999) == {NOTED}
+    assert read_everywhere(make_file, load(path), None, 999) == {WITHHELD}
 
 
 @pytest.mark.parametrize(
@@ -177,6 +191,29 @@ def test_advised_mapping_chooses_the_other_reading(make_file, name, meaning, exp
     # An entered row and a model file have only the conventions.
     X, _ = read_manual_row(TASK, {"x": 999}, mapping=add_conventions({}, conventions, model))
     np.testing.assert_array_equal(X, [[expected]])
+
+
+def test_repeated_code_in_a_long_file_is_not_imputed(make_file):
+    model, conventions = train(make_file, CASES["blood pressure"], 200)
+    source = make_file(format_table([*range(100, 160), 999, 999, 999, -999]), "new.csv")
+    # The last row has no input left.
+    for keeps, refused in (((), {62, 63, 64, 65}), (["x"], {65})):
+        predictor = Predictor.build([model], conventions).keep_outliers(keeps)
+        run = PredictionRun(predictor, RefusedRows())
+        [predicted] = run.predict_blocks(run.open(open_to_predict(TASK, source, {})))
+        np.testing.assert_array_equal(predicted.X[-2:, 0], [999, np.nan])
+        assert run.refused.lines == refused
+
+
+def test_code_is_withheld_in_the_unit_of_the_file(make_file):
+    task = draft_task((Column("x", True, unit="kg"),), TASK.target, "ridge")
+    unit = {"x: unit": "g"}
+    rows = read_rows(task, make_file(format_table(range(60, 100))), unit)
+    predictor = Predictor.build([fit_local_model(task, rows)], rows.conventions, unit)
+    run = PredictionRun(replace(predictor, limits={}), RefusedRows())
+    table = open_to_predict(task, make_file(format_table([80, 999, 1001]), "new.csv"), unit)
+    list(run.predict_blocks(run.open(table)))
+    assert run.refused.lines == {3}
 
 
 def test_code_between_other_values_of_a_long_file_is_counted(make_file):

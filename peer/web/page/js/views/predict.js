@@ -244,9 +244,11 @@ function renderProbability(label, chance) {
 /** Render the predictions and name the inputs that the model had to fill in, or say why the row has no prediction. */
 function renderOutput(schema, output) {
 	const { refusal, imputed, targets } = output;
-	if (refusal) return [h("h1", {}, renderTitle(schema), "No prediction."), h("p", { class: "trouble" }, refusal)];
+	const hasAnswer = targets?.some(({ now }) => now.answer != null); // One target's alarm stands without the others.
+	if (refusal && !hasAnswer) return [h("h1", {}, renderTitle(schema), "No prediction."), h("p", { class: "trouble" }, refusal)];
 	const note = imputed.length > 0 && h("p", { class: "trouble" }, `Missing and imputed: ${formatList(imputed)}.`);
-	return [...(targets ? renderTargets : renderPredictions)(schema, output), note];
+	const distance = output.is_distant && h("p", { class: "trouble" }, "A value lies beyond the training rows.");
+	return [...(targets ? renderTargets : renderPredictions)(schema, output), note, distance, refusal && h("p", { class: "trouble" }, refusal)];
 }
 
 /** Render one row of predictions for each target of a task that has several. */
