@@ -83,8 +83,9 @@ def test_old_scenario_file_loads(kept: Path, name: str) -> None:
 
 def test_old_run_results_load_unchanged(kept: Path, told: dict[str, Any]) -> None:
     records = [record | {"run": "run"} for record in chinwag.Run.load(kept / "run").records()]
-    # The time and bytes to the target are derived from the stored samples.
+    # The target, and the time and bytes to it, are derived from the stored scores and samples.
     for record in records:
+        assert 0.9 < record.pop("target")["mean"] < 1
         assert 0 < record.pop("seconds_to_target") <= 60
         assert record.pop("bytes_to_target") > 0
         assert record.pop("seeds_never_at_target") == 0

@@ -288,11 +288,9 @@ def evaluate(
     """Score the model on FILE, which must include the target column, or on a folder with one
     subfolder per class.
 
-    Each metric comes with a 95 % interval and the score of a trivial baseline. FILE should hold
-    rows that were not used for training, and a warning says how many of this device's training rows
-    it has. For two classes, a table shows what several decision thresholds find and flag wrongly.
-
-    The scores cover the rows that `predict` answers. The first line counts the others.
+    Each metric has a 95 % interval and the score of a trivial baseline. It covers the rows that
+    `predict` answers, and the first line counts the others. A warning counts this device's training
+    rows in FILE. For two classes, a table compares several decision thresholds.
     """
     from ...client.file_scores import predict_labelled_file
     from ...client.training_rows import count_training_rows, load_predictor, restore_input_header

@@ -11,6 +11,7 @@ import pytest
 from peer.core.release_rule.jobs import DeleteCopies, RelatedScopes
 from peer.learning.errors import DataError
 from peer.learning.secagg.table_cell_hashes import Cells
+from peer.tabular.io.source_spec import Source
 from peer.tabular.io.table import read_table
 from peer.worker.dataset_snapshots import SnapshotFolder
 from peer.worker.release_rule.jobs import compare_rows, run_ledger_job
@@ -31,7 +32,7 @@ class Device:
 
     def compare(self, table, scope=A, columns=(0, 1), name="rows.csv", scopes=(A, B)):
         def read(settings):
-            values = np.loadtxt(settings["source"], delimiter=",")
+            values = np.loadtxt(Source.parse(settings["source"]).path, delimiter=",")
             return values, Cells.from_columns({f"c{k}": values[:, k] for k in columns})
 
         np.savetxt(self.folder / name, table, delimiter=",")

@@ -104,7 +104,7 @@ FAULTS = (
     (drop_link_with_any_term, 1),
     (keep_old_end_after_renewal, 3),
     (ignore_terms_of_sessions, 1),
-    (answer_from_withdrawn_values, 2),
+    (answer_from_withdrawn_values, 95),
     (match_withheld_names_exactly, 0),
     (write_back_stale_settings, 3),
     (let_vertical_tasks_read_withheld_columns, 0),
