@@ -18,6 +18,7 @@ from peer.operations.acceptance import data_choice, planning
 from peer.operations.standing.requests import StudyRequest, TaskRequest
 from peer.schemas import grant_schemas
 from peer.web.routes.vertical import VerticalApi
+from peer.worker import studies
 
 from .histories import play_history
 
@@ -76,6 +77,7 @@ def ignore_terms_of_sessions(monkeypatch):
 
 def answer_from_withdrawn_values(monkeypatch):
     monkeypatch.setattr(Member, "list_withdrawn", lambda member: [])
+    monkeypatch.setattr(studies, "_require_unread", lambda *arguments: None)
 
 
 def match_withheld_names_exactly(monkeypatch):
