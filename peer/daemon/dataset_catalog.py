@@ -5,6 +5,7 @@ to new tasks and studies.
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import field, replace
 from pathlib import Path
@@ -121,6 +122,12 @@ class DatasetUse:
     reads_copy: bool = False
     """True if the activity has its own copy of `source`, which may therefore be deleted."""
 
+    def format_mapping_command(self, reference: str, entries: Sequence[str]) -> str:
+        """Return the command that adds entries to the activity's mapping."""
+        # A name that begins with a hyphen would be read as an option.
+        separator = ["--"] if any(entry.startswith("-") for entry in entries) else []
+        return f"chinwag data map {reference} {shlex.join([*separator, *entries])}"
+
 
 class TaskUse(DatasetUse):
     kind = "task"
@@ -130,6 +137,10 @@ class StudyUse(DatasetUse):
     kind = "study"
     noun = "study"
     leave_command = "chinwag study leave"
+
+    def format_mapping_command(self, reference: str, entries: Sequence[str]) -> str:
+        options = shlex.join(f"--map={entry}" for entry in entries)
+        return f"chinwag study accept {reference} {options}"
 
 
 class VerticalUse(DatasetUse):

@@ -6,7 +6,6 @@ release rule, and some work cannot do without the column.
 
 from __future__ import annotations
 
-import shlex
 from typing import TYPE_CHECKING
 
 from ..core.studies.coordinator import Studies
@@ -74,9 +73,4 @@ def _find_reads(
     if series or any(is_indispensable(work, name) for name in reads):
         return columns, departure
     entries = [f"{name}={ABSENT}" for name in reads]
-    if work.kind == "study":
-        options = shlex.join(f"--map={entry}" for entry in entries)
-        return columns, f"chinwag study accept {reference} {options}"
-    # A name that begins with a hyphen would be read as an option.
-    separator = ["--"] if any(entry.startswith("-") for entry in entries) else []
-    return columns, f"chinwag data map {reference} {shlex.join([*separator, *entries])}"
+    return columns, use.format_mapping_command(reference, entries)

@@ -165,12 +165,12 @@ def _announce_edit(out: CommandOutput, source: str, mapping: dict[str, str]) -> 
     if control is not None:
         listed = routes.DATASETS.call(control, timeout_s=READ_TIMEOUT_S).datasets
         uses = [use for each in listed if each.id == dataset.id for use in each.used_by]
-        work = ", ".join(use.name for use in uses if has_options or use.kind != "vertical")
+        work = ", ".join(use.name for use in uses)
     if not work:
         return
     out.note(
-        f"{work} will follow this answer, unless its own mapping differs. If it changes rows "
-        "that were shared, that counts as an edit."
+        f"{work} will follow this answer, unless its own mapping differs. A vertical task keeps its "
+        "answers about cells. If the answer changes rows that were shared, that counts as an edit."
     )
     if out.is_terminal and control is not None:
         click.confirm("Go on?", default=True, abort=True, err=True)

@@ -935,6 +935,17 @@ RECOVERY: Final = (
     ),
 )
 
+CONFIRMATION_MUTANTS: Final = (
+    Mutant(
+        "unconfirmed-joiner-reports-success",
+        "peer/cli/membership/commands.py",
+        "        save_pending_join(home.path, identity)\n",
+        "",
+        ("6.3.11",),
+        "joiner",
+    ),
+)
+
 MEMBERSHIP_MUTANTS: Final = (
     *BYTES,
     *JOIN_ENDPOINT,

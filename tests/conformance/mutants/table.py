@@ -10,7 +10,7 @@ from .device_counts import DEVICE_COUNT_MUTANTS
 from .discovery import DISCOVERY_MUTANTS
 from .forwarding import FORWARDING_MUTANTS
 from .group_runs import GROUP_RUN_MUTANTS
-from .membership import MEMBERSHIP_MUTANTS
+from .membership import CONFIRMATION_MUTANTS, MEMBERSHIP_MUTANTS
 from .mutant import Mutant
 from .owner_actions import OWNER_MUTANTS
 from .relay import RELAY_MUTANTS
@@ -632,4 +632,5 @@ MUTANTS = (
     *SUBMODEL_MUTANTS,
     *ABSENT_DEVICE_MUTANTS,
     *DISCOVERY_MUTANTS,
+    *CONFIRMATION_MUTANTS,
 )

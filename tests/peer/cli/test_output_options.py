@@ -69,6 +69,7 @@ FILE_OPTIONS = {
     "study run --output": ("study run {in}/plan.toml -o", ".html"),
     "study plan --output": ("study plan --from-log -o", ".toml"),
     "scenario compare --csv": ("scenario compare {in}/run --csv", ".csv"),
+    "scenario compare --plot": ("scenario compare {in}/run --plot", ".svg"),
     "scenario report --out": ("scenario report {in}/run -o", ".html"),
     "scenario new name": ("scenario new", ".toml"),
     "conformance matrix --html": ("conformance matrix {in}/run.json --html", ".html"),

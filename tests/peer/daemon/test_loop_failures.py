@@ -20,6 +20,7 @@ from peer.daemon.runtime import PeerRuntime
 from peer.daemon.runtime_supervisor import RuntimeSupervisor
 from peer.daemon.software_updater import UpdateAgent
 from peer.feeds.encoder_process import EncoderProcess
+from peer.home.pending_join import PendingJoin, save_pending_join
 from peer.operations.standing.acceptor import StandingAcceptor
 from peer.text.errors import ControlError, Exit
 from peer.web.remote_access import Password, RemoteAccessConfig
@@ -67,6 +68,7 @@ RESTARTED_LOOPS = (
     "will at {url}",
     "broker {url}",
     "local broker",
+    "joining",
 )
 
 _targets = set()
@@ -168,6 +170,10 @@ async def use_every_feature(daemon, url, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(StandingAcceptor, "load", lambda self: ["a grant"])
         daemon._server._api.standing_acceptor.start()
+    request = PendingJoin(link="", at=(), leave_network=True, secret=b"", since=time.time())
+    save_pending_join(home.path, request)
+    daemon.network._request_membership = AsyncMock(return_value=request)
+    daemon.network.resume_waiting()
     await wait_until(lambda: all(relay["is_connected"] for relay in daemon.status()["relays"]))
     daemon.runtimes.current.brokers._relay._wall = lambda: time.time() + DAY_S
 

@@ -38,7 +38,7 @@ def test_study_keeps_its_upload_and_passes_its_mapping_to_a_task(tmp_path):
         upload_file(control, "trial.csv", b"dose,response\n1.5,0\n2.5,1\n")
         upload_file(control, "other.csv", b"dose,response\n1.5,0\n2.5,1\n")
         assert (tmp_path / "home/dropped/trial.csv").read_text() == TRIAL
-        trial, other = control.get("/datasets", PATIENCE_S)["datasets"]
+        trial, second, other = control.get("/datasets", PATIENCE_S)["datasets"]
         assert (trial["name"], [use["kind"] for use in trial["used_by"]], other["is_default"]) == (
             "trial",
             ["study"],
@@ -57,7 +57,7 @@ def test_study_keeps_its_upload_and_passes_its_mapping_to_a_task(tmp_path):
         assert [
             dataset["name"]
             for dataset in control.post("/datasets/trial/remove", timeout_s=PATIENCE_S)["datasets"]
-        ] == ["other"]
+        ] == [second["name"], "other"]
         assert not (tmp_path / "home/dropped/trial.csv").exists()
 
     run_with_daemon(tmp_path, act)

@@ -282,23 +282,23 @@ def test_task_switches_to_new_upload_if_columns_fit(tmp_path: Path) -> None:
         assert seen["three"][0] == ["Wednesday 08:00", "49", "hall", "yes", "note 59"]
         assert control.post(f"/tasks/{task}/accept", {}, 60.0)["report"]["rows"] == 60
 
-        # With the same columns, the new file replaces the old one.
+        # With the same columns, the task moves to the new file. The old one stays.
         assert (
             upload_file(control, "newer.csv", METER.replace("note", "remark").encode())["unfit"]
             == {}
         )
-        assert list_uploads(tmp_path / "home") == ["newer.csv"]
+        assert list_uploads(tmp_path / "home") == ["meter.csv", "newer.csv"]
         # With different columns, the task keeps the old file and reports the missing columns.
         unfit = upload_file(control, "newer.csv", other.encode())["unfit"]
         assert unfit["pumps"].startswith("newer.csv has no column taken, temp, place.")
-        assert list_uploads(tmp_path / "home") == ["newer (2).csv", "newer.csv"]
+        assert list_uploads(tmp_path / "home") == ["meter.csv", "newer (2).csv", "newer.csv"]
         tasks = load_config(Home(tmp_path / "home")).tasks
         assert tasks["pumps"].source == str(tmp_path / "home" / "dropped" / "newer.csv")
 
         assert get_profile(control)["others"] == {task: "newer.csv"}
         # An upload with the name of the task's file replaces it, regardless of uploads in between.
         assert upload_file(control, "newer.csv", METER.encode())["unfit"] == {}
-        assert list_uploads(tmp_path / "home") == ["newer.csv"]
+        assert list_uploads(tmp_path / "home") == ["meter.csv", "newer (2).csv", "newer.csv"]
         assert upload_file(control, "other.csv", other.encode())["unfit"].keys() == {"pumps"}
 
         again = control.post("/tasks", {**card, "name": "again"})["id"]
