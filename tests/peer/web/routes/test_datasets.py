@@ -296,9 +296,10 @@ def test_task_switches_to_new_upload_if_columns_fit(tmp_path: Path) -> None:
         assert tasks["pumps"].source == str(tmp_path / "home" / "dropped" / "newer.csv")
 
         assert get_profile(control)["others"] == {task: "newer.csv"}
-        # An upload with the name of the task's file replaces it, regardless of uploads in between.
+        # An upload that lacks a column of the file with its name does not overwrite that file.
         assert upload_file(control, "newer.csv", METER.encode())["unfit"] == {}
-        assert list_uploads(tmp_path / "home") == ["meter.csv", "newer (2).csv", "newer.csv"]
+        assert "newer (3).csv" in list_uploads(tmp_path / "home")
+        assert "remark" in (tmp_path / "home/dropped/newer.csv").read_text()
         assert upload_file(control, "other.csv", other.encode())["unfit"].keys() == {"pumps"}
 
         again = control.post("/tasks", {**card, "name": "again"})["id"]
