@@ -107,7 +107,7 @@ class Framework(ABC):
     has_authors_names: bool = True
     """False if the frozen tensors have other names than in the card's digest."""
 
-    accepts_bfloat16: ClassVar[bool] = False
+    accepts_bfloat16: bool = False
     """True if a frozen tensor in float32 equals its rounding to bfloat16 on another device."""
 
     seed_function: ClassVar[str] = "the framework's seed function"

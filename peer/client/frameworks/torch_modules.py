@@ -39,7 +39,6 @@ class TorchModule(Framework):
 
     seed_function = "torch.manual_seed"
     trainable_setting = "`requires_grad`"
-    accepts_bfloat16 = True
 
     def __init__(
         self,
@@ -50,6 +49,8 @@ class TorchModule(Framework):
         names_wrappers: bool = False,
     ) -> None:
         super().__init__(model)
+        # The other backends of Keras compare frozen values by their checksums alone.
+        self.accepts_bfloat16 = not _list_keras_layers(model)
         self._wrappers = WrapperNames(model)
         self._names_wrappers = names_wrappers
         self._freezes_state = freezes_state
