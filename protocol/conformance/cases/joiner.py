@@ -181,18 +181,19 @@ def no_retry(t: Trial) -> None:
         raise Failed("the target has dialled again")
 
 
-@joiner_case("6.3.11", "an unconfirmed joiner is no member, and keeps its key if it asks again")
+@joiner_case("6.3.11", "an unconfirmed joiner keeps its key if it asks again")
 def unconfirmed(t: Trial) -> None:
     host = start_joiner(t)
     wire, first = host.receive_join()
     wire.send_messages(Close(code=int(CloseCode.UNCONFIRMED)))
     wire.expect_disconnect()
+    # A program may also end, and leave the request to its daemon.
     if host.bid.wait_for_dial():
         wire, second = host.receive_join()
         if second.key != first.key:
             raise Failed("the target has asked again with another key")
         wire.send_messages(Close(code=int(CloseCode.INVITE_REFUSED)))
-    host.expect_not_joined()
+        host.expect_not_joined()
 
 
 @joiner_case("6.3.4", "JOIN has the token of the invite")

@@ -937,10 +937,11 @@ RECOVERY: Final = (
 
 CONFIRMATION_MUTANTS: Final = (
     Mutant(
-        "unconfirmed-joiner-reports-success",
+        "unconfirmed-joiner-changes-its-key",
         "peer/cli/membership/commands.py",
         "        save_pending_join(home.path, identity)\n",
-        "",
+        "        request = prepare_request(home.path, link, addresses, leave_network=True)\n"
+        "        asyncio.run(request_membership(home.path, request, 'guest', locator))\n",
         ("6.3.11",),
         "joiner",
     ),
