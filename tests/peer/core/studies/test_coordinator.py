@@ -30,7 +30,11 @@ def start_study(size=3, accepted=slice(None), last=None, **terms):
     study.accept(world.devices[accepted])
     if last:
         study.accept(world.devices[-1:], **last)
-    assert study.wait(study.start()).kind == "discover"
+    start = study.start()
+    if last and last.get("is_reviewed"):
+        assert study.wait(start, 2.0) is None
+        study.command(world.devices[-1], "review", number=start, is_approved=True)
+    assert study.wait(start).kind == "discover"
     world.run(0.5)
     return world, study
 
@@ -140,7 +144,8 @@ def test_held_question_is_overtaken_and_can_be_declined():
     study.command(world.devices[2], "review", number=second, is_approved=True)
     assert_pooled_mean(study.wait(second), world.devices)
     study.command(world.devices[2], "review", number=first, is_approved=False)
-    assert study.wait(first, device=world.devices[1]) == "The owner of c declined this question."
+    refusal = study.wait(first, device=world.devices[1])
+    assert refusal.startswith("The owner of c declined this question.")
 
 
 @pytest.mark.slow

@@ -213,8 +213,8 @@ def test_resting_model_of_an_earlier_release_is_kept_after_the_upgrade(tmp_path)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("damaged", "served"), [(2, 1), (1, 2)])
-def test_damaged_model_costs_only_its_own_version(tmp_path, damaged, served):
+@pytest.mark.parametrize(("damaged", "pinned"), [(2, 1), (1, None)])
+def test_damaged_model_costs_only_its_own_version(tmp_path, damaged, pinned):
     network = start(tmp_path)
     device = network.devices[2]
     set_batch(network, 1)
@@ -225,4 +225,5 @@ def test_damaged_model_costs_only_its_own_version(tmp_path, damaged, served):
     [slot] = [each.slot for each in models if each.version == damaged]
     del saved.results[network.id, _name_slot(slot)]
     history = ModelHistory.from_saved(saved, network.id)
-    assert (history.lost, history.served.version) == ([damaged], served)
+    assert (history.lost, history.index.pinned) == ([damaged], pinned)
+    assert [each.version for each in history.index.models] == [3 - damaged]
