@@ -145,6 +145,7 @@ def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:
     """
     task = participation.task
     opened = participation.rows.opened
+    takes_part = opened is not None or participation.decision == OwnerDecision.ACCEPTED
     scoring = participation.scoring
     status: TaskStatus = {
         "id": participation.task_id.hex(),
@@ -157,7 +158,7 @@ def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:
         "exchanges": participation.exchanges,
         "bytes_sent": participation.bytes_sent,
         "bytes_received": participation.bytes_received,
-        "metric": task.metric,
+        "metric": task.metric if takes_part else None,
         "alone": None if opened is None else opened.alone,
         "now": scoring.now,
         "history": scoring.curve(),
