@@ -1,4 +1,4 @@
-"""The same generated rows, sound and odd, get the same values and verdicts from every interface."""
+"""Every interface gives the same values and verdicts for generated valid and invalid rows."""
 
 import csv
 import io

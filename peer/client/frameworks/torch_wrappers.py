@@ -10,7 +10,7 @@ from typing import Any, Final
 COMPILED: Final = "_orig_mod."
 PARALLEL: Final = "module."
 CHECKPOINTED: Final = "_checkpoint_wrapped_module."
-"""What each wrapper adds to a name. The last is absent from `state_dict`."""
+"""The prefix that each wrapper adds to a name. `state_dict` omits that of checkpointing."""
 
 
 def is_parallel(module: Any) -> bool:
