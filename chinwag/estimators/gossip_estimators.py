@@ -31,9 +31,14 @@ from sklearn.utils.multiclass import check_classification_targets
 from sklearn.utils.validation import check_array, check_is_fitted
 
 from peer.learning.encoded_dataset import Rows
+from peer.learning.errors import DataError
+from peer.learning.explanations import Explainer
 from peer.learning.models.kmeans import Clusters
+from peer.learning.score_fields import Explanation
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.mapping.class_label_mapping import class_key
+from peer.tabular.refused_rows import RefusedRows
+from peer.worker.predictor import PredictionRun
 from protocol.cards.tasks import Task
 from protocol.model_registry import KINDS
 
@@ -80,6 +85,38 @@ class _SupervisedEstimator(BaseGossipEstimator):
     __metadata_request__fit: ClassVar = {"groups": False}
     __metadata_request__predict: ClassVar = {"groups": False}
     __metadata_request__score: ClassVar = {"groups": False}
+
+    def explain(self, X: Any, reference: Any) -> list[Explanation]:
+        """Return the contribution of each column to the answer for each row of X.
+
+        The contributions are exact for linear models, and sampled with a fixed seed for others.
+        With several targets, they concern the first.
+
+        Parameters
+        ----------
+        X : array or data frame
+            The rows to explain.
+        reference : array or data frame
+            The rows whose average answer is the starting point, usually the training rows. The
+            estimator does not keep them.
+
+        Returns
+        -------
+        list of Explanation
+            Records whose `contributions`, by column name, add up to `value` minus `average`. For a
+            classifier, their `scale` is the log-odds of the predicted class `label`.
+        """
+        rows = self._validate_for_predict(X)
+        has_site_models = getattr(self, "site_models_", None) and self._get_variant() != "shared"
+        if self._has_custom_estimator() or has_site_models:
+            raise ValueError("explain needs a built-in model that is the same for all sites")
+        run = PredictionRun(self._build_predictor(), RefusedRows())
+        features = self._encode_for_predict(reference, run)
+        try:
+            explainer = Explainer(self.model_, Rows(features, np.zeros(len(features))))
+        except DataError as error:
+            raise ValueError(error.sentence) from None
+        return [explainer.explain(row) for row in rows]
 
 
 class GossipClassifier(ClassifierMixin, _SupervisedEstimator):

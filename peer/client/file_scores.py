@@ -8,7 +8,9 @@ import numpy as np
 
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
+from ..learning.importance import MAX_SAMPLE_ROWS
 from ..learning.metrics import Predictions
+from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.encoding.target_encoding import TargetBuilder
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.table import read_table
@@ -21,12 +23,32 @@ class ScoredFile(NamedTuple):
     """The labelled `rows` that have a prediction, and the number of those that have none.
 
     With a target, `rows.X` is only a hash of each row's features, so that a long file fits into
-    memory.
+    memory. A random `sample` of them keeps its features.
     """
 
     rows: Rows
     predictions: Predictions
     n_refused: int
+    sample: Rows
+
+
+class _RowSampler:
+    """Keeps a uniform sample of the rows of all blocks: those with the lowest random keys."""
+
+    def __init__(self, n_features: int) -> None:
+        self.X = np.empty((0, n_features))
+        self.positions = np.empty(0, np.intp)
+        self._keys = np.empty(0)
+        self._n_rows = 0
+        self._random = np.random.default_rng(0)
+
+    def add(self, X: Floats) -> None:
+        keys = np.concatenate([self._keys, self._random.random(len(X))])
+        kept = np.argsort(keys)[:MAX_SAMPLE_ROWS]
+        self._keys = keys[kept]
+        self.X = np.concatenate([self.X, X])[kept]
+        self.positions = np.concatenate([self.positions, self._n_rows + np.arange(len(X))])[kept]
+        self._n_rows += len(X)
 
 
 def predict_labelled_file(
@@ -39,9 +61,11 @@ def predict_labelled_file(
     target = TargetBuilder(reader.task, reader.inputs.mapped) if task.has_target else None
     features = []
     outputs = []
+    sampler = _RowSampler(len(predictor.models[0].list_origins()))
     for block, X, [output] in run.predict_blocks(reader):
         features.append(X if target is None else hash_features(task, X)[:, None])
         outputs.append(output)
+        sampler.add(X)
         if target is not None:
             target.add(block)
     is_answered = np.concatenate([each.is_answered for each in outputs])
@@ -64,4 +88,6 @@ def predict_labelled_file(
     blocks = [each.probabilities for each in outputs if each.probabilities is not None]
     probabilities = np.concatenate(blocks)[is_scored] if blocks else None
     n_refused = int(is_labelled.sum()) - len(rows)
-    return ScoredFile(rows, Predictions(rows.y, values, probabilities), n_refused)
+    sample = Rows(sampler.X, y[sampler.positions])
+    sample = sample.take(np.flatnonzero(is_scored[sampler.positions]))
+    return ScoredFile(rows, Predictions(rows.y, values, probabilities), n_refused, sample)

@@ -19,6 +19,7 @@ from ..home.config import ConfigError
 from ..home.datasets import DatasetRegistry
 from ..learning.encoded_dataset import InputConventions, OwnValues, Rows
 from ..learning.errors import DataError
+from ..learning.explanations import Explainer, check_explainable
 from ..learning.export.formats import read_missing_words, read_number_formats
 from ..learning.fitted_models import Classifier
 from ..learning.holdout import Hashes, hash_columns
@@ -26,7 +27,7 @@ from ..learning.metrics import get_positive_class
 from ..learning.stats.sufficient_statistics import Floats, get_clipping_bounds
 from ..learning.validation import list_odds_ratios, validate_risks
 from ..tabular.dates.date_coverage import DateRange
-from ..text.errors import ControlError
+from ..text.errors import ControlError, Exit
 from ..worker.predictor import Predictor
 from ..worker.remembered_headers import restore_header
 from .models import ExportedModel, StoredModel, load_own_split, load_stored_model
@@ -58,6 +59,22 @@ def load_predictor(
     models = loaded.per_target or [loaded.model]
     predictor = Predictor.build(models, load_conventions(loaded), loaded.mapping)
     return predictor.keep_outliers(find_task_names(loaded, keep_outliers))
+
+
+def load_explainer(home: Path, loaded: StoredModel | ExportedModel) -> Explainer:
+    """Return the explainer of the first target, whose reference is this device's training rows.
+
+    Raises DataError or ControlError if the model has no explanations here.
+    """
+    if isinstance(loaded, ExportedModel):
+        raise ControlError(
+            "An explanation needs reference rows, and a model file holds none.",
+            "leave out --model; or in Python, call load_model(FILE).explain(X, reference)",
+            Exit.USAGE,
+        )
+    check_explainable(loaded.task)
+    split = load_own_split(home, loaded.task_id, loaded.task, loaded.table)
+    return Explainer(loaded.model, split.train)
 
 
 def find_task_names(loaded: StoredModel | ExportedModel, names: Sequence[str]) -> list[str]:

@@ -13,6 +13,7 @@ from msgspec import UNSET, Struct, UnsetType
 from protocol.cards.tasks import Task
 
 from ..learning.encoded_dataset import InputConventions
+from ..learning.score_fields import Explanation
 from ..text.errors import ControlError, Exit
 from .jobs import Job, JobResult
 
@@ -70,13 +71,18 @@ class ModelQuery[R: JobResult](Job[R], frozen=True, kw_only=True):
 class UseModel[R: JobResult](Job[R], frozen=True):
     """Answer a query with the model in the arrays `statistics/…` and `weights/…`.
 
-    If the served model `is_stored`, the trainer answers from its file and loads no rows.
+    If the served model `is_stored`, the trainer answers from its file.
     """
 
     card: bytes
     serving: Serving
     query: ModelQuery[R]
     is_stored: bool = False
+
+    @property
+    def needs_rows(self) -> bool:
+        """True if the trainer must load this device's rows to answer."""
+        return not self.is_stored or isinstance(self.query, ExplainRow)
 
 
 class FormField(Struct, frozen=True, kw_only=True):
@@ -146,6 +152,7 @@ class RowPredicted(JobResult, frozen=True):
     refusal: str | None = None
     epoch: int | None = None
     model_version: int | UnsetType = UNSET
+    explanation: Explanation | UnsetType = UNSET
 
 
 class PredictRow(ModelQuery[RowPredicted], frozen=True):
@@ -153,6 +160,10 @@ class PredictRow(ModelQuery[RowPredicted], frozen=True):
 
     values: Values
     keep_outliers: Sequence[str] = ()
+
+
+class ExplainRow(PredictRow, frozen=True):
+    """Predict an entered row, and explain its first target's answer. Only the owner may ask."""
 
 
 class RowsPredicted(JobResult, frozen=True):

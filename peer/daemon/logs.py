@@ -71,7 +71,7 @@ EVENT_TEMPLATES: Final[Mapping[str, str]] = {
     "questions.changed": "the list of declined tasks changed",
     "standing.changed": "the standing consent for {name} has changed",
     "standing.accepted": "{task} from {author} was accepted under your standing consent for {dataset}",
-    "model.compared": "{task}: the auto model would be clearly better; see chinwag status",
+    "model.compared": "{task}: the served model was measured again; see chinwag status",
     "model.switched": "{task}: another version of the model is served ({reason}); see chinwag status",
     "standing.reviewed": "requests that no standing consent covers: {waiting}",
     "task.left": "this device has left {task}",
@@ -101,6 +101,7 @@ EVENT_TEMPLATES: Final[Mapping[str, str]] = {
 LEVELS: Final[Mapping[str, int]] = {
     "dial.failed": logging.DEBUG,
     "study.changed": logging.DEBUG,
+    "model.compared": logging.DEBUG,
     "round.started": logging.DEBUG,
     "task.reading": logging.DEBUG,
     "data.reading": logging.DEBUG,

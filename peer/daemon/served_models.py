@@ -242,7 +242,8 @@ class ServedModels:
         is_outcome = inputs.final_round not in (None, state.final_round)
         is_urgent = inputs.is_media or growth_bytes < 0 or inputs.run != state.run or is_outcome
         is_passing = inputs.is_training and not is_asked and index.basis.rows == job.basis.rows
-        return index.basis != job.basis and (is_urgent or (is_rested and not is_passing))
+        is_outdated = index.basis != job.basis or index.importance is msgspec.UNSET
+        return is_outdated and (is_urgent or (is_rested and not is_passing))
 
     async def _renew(self, state: _TaskState, request: Train) -> None:
         result = (await self._run_job(request)).result

@@ -71,6 +71,15 @@ def add_threshold_warning(status: dict[str, Any], classes: Sequence[str]) -> dic
     return _add_message(status, "warning", add_hint(problem, f"To remove it: {command}"))
 
 
+def add_stored_model_facts(status: dict[str, Any], models: ServedModels) -> dict[str, Any]:
+    """Return a task's entry in `GET /status`, with the importance of the served model's columns."""
+    task_id = TaskId(bytes.fromhex(status.get("served_id") or status["id"]))
+    index = models.get_file(task_id).read_index()
+    if index is None or not index.importance:
+        return status
+    return status | index.importance.describe()
+
+
 def add_stored_model_notices(
     status: dict[str, Any],
     models: ServedModels,

@@ -30,7 +30,12 @@ from .membership_warnings import find_membership_warnings
 from .network_advice import advise_network
 from .restore_warnings import list_restore_warnings
 from .runtime_supervisor import RuntimeSupervisor
-from .serving_warning import add_serving_warning, add_stored_model_notices, add_threshold_warning
+from .serving_warning import (
+    add_serving_warning,
+    add_stored_model_facts,
+    add_stored_model_notices,
+    add_threshold_warning,
+)
 
 DECLINED: Final = describe_wait(Wait(WaitCause.DECLINED), Subject("", b""))
 """Status fields that replace those of an offered task once the owner has declined it."""
@@ -117,6 +122,7 @@ class StatusReport:
             if participation.decision != OwnerDecision.OFFERED
         }
         tasks = [add_threshold_warning(task, classes.get(task["id"], ())) for task in tasks]
+        tasks = [add_stored_model_facts(task, runtime.jobs.served) for task in tasks]
         advise = partial(advise_network, self.home, list_cards)
         tasks = [add_stored_model_notices(task, runtime.jobs.served, advise) for task in tasks]
         if self.dismissed:

@@ -157,7 +157,7 @@ def _get_kind(job: Job[JobResult]) -> type:
 
 def _find_first_limit_s(job: Job[JobResult]) -> float | None:
     """Return the time after which a worker is taken to hang in a prediction, or None."""
-    query = job.query if isinstance(job, UseModel) and job.is_stored else None
+    query = job.query if isinstance(job, UseModel) and not job.needs_rows else None
     if isinstance(query, PredictRow | PredictRows):
         return PREDICTION_LIMIT_S
     if not isinstance(query, PredictFile | PredictNewest):
@@ -168,7 +168,7 @@ def _find_first_limit_s(job: Job[JobResult]) -> float | None:
 
 def _needs_opened_rows(job: Job[JobResult]) -> bool:
     if isinstance(job, UseModel):
-        return not job.is_stored
+        return job.needs_rows
     if isinstance(job, RenewModel):
         return job.settings is None
     return not isinstance(job, OpenRows)
@@ -233,7 +233,7 @@ class Trainer:
 
         A query that needs only a stored model waits for no other kind of job.
         """
-        is_stored = isinstance(request.job, UseModel) and request.job.is_stored
+        is_stored = isinstance(request.job, UseModel) and not request.job.needs_rows
         if is_stored and self._pending and not self._is_closed:
             self._spare = self._spare or self._create_spare()
             return await self._spare.run(request)

@@ -159,12 +159,11 @@ class TrainerJobs:
             self._sources.save_positive(task_id, name, positive)
 
     async def _refresh_served_model(self, task: TaskId) -> None:
-        """Renew a stored model, and tell an open page if `auto` has become clearly better."""
+        """Renew a stored model, and tell an open page if its importance or gain has changed."""
         self._store_threshold_class(task)
         before = self.served.get_file(task).read_index()
         index = await self.served.refresh(task, is_asked=False)
-        gain = None if index is None else index.gain
-        if gain is not None and gain.is_clear and (before is None or before.gain != gain):
+        if index is not None and _list_findings(index) != _list_findings(before):
             self._publish("model.compared", {"task": self.find_name(task)})
 
     async def poll(self, tasks: list[dict[str, Any]], enqueue: Callable[[Event], None]) -> None:
@@ -570,6 +569,14 @@ class TrainerJobs:
             for task, name in names.items()
             if task not in self._reading
         }
+
+
+def _list_findings(index: ServedIndex | None) -> list[object]:
+    """Return the measurements of a stored model that its task's status shows."""
+    if index is None:
+        return []
+    gain = index.gain if index.gain and index.gain.is_clear else None
+    return [finding for finding in (gain, index.importance) if finding]
 
 
 def _annotate(result: JobResult, notes: list[str], origin: _Origin) -> JobResult:

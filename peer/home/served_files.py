@@ -24,7 +24,7 @@ from protocol.tensors import Array, Arrays
 
 from ..core.events import TaskId
 from ..core.model_jobs import Serving
-from ..learning.score_fields import TreeGain
+from ..learning.score_fields import Importance, TreeGain
 from ..tabular.io.source_spec import FileStamp, stat_source
 from .atomic_files import make_private_folder, write_atomic
 from .config import TaskTable
@@ -90,7 +90,7 @@ class ServedIndex(msgspec.Struct, frozen=True):
 
     `problem` says why the data file could not be used for `basis`, so that the model is older.
     `gain` is the last comparison with the variant `auto`. `epoch` is that of the shared model on
-    which it builds.
+    which it builds. `importance` is unset in a file of release 0.16.0 or earlier.
     """
 
     basis: Basis
@@ -99,6 +99,7 @@ class ServedIndex(msgspec.Struct, frozen=True):
     gain: TreeGain | None = None
     checksum: str = BLANK_CHECKSUM
     epoch: int | None = None
+    importance: Importance | msgspec.UnsetType | None = msgspec.UNSET
 
 
 def hash_shared_model(arrays: Arrays) -> str:

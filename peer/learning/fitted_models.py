@@ -72,6 +72,10 @@ class Model(ABC):
         """
         return ()
 
+    def list_origins(self) -> list[str]:
+        """Return the name of the source column of each input."""
+        return [column.origin for column in self.task.columns]
+
     def score(self, rows: Rows) -> float:
         """Return the accuracy of a classifier or the R² of a regressor on `rows`."""
         return self.score_predictions(rows.y, self.predict(rows.X))

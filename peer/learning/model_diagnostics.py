@@ -1,38 +1,24 @@
-"""Model diagnostics: median error, per-class recall, coefficients and permutation importance.
+"""Model diagnostics: median error, per-class recall and coefficients.
 
 They are computed on the local held-out rows and never leave the device.
 """
 
 from __future__ import annotations
 
-import time
 from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from .encoded_dataset import Rows
-from .fitted_models import Classifier, Linear, Model, Regression
+from .fitted_models import Linear, Model, Regression
 from .metrics import get_positive_class, predict_in_blocks
 from .models.linear import LogLinear
 from .score_fields import Coefficient, Detail
-from .stats.sufficient_statistics import Floats
 from .variants.adapted_models import AdaptedModel
-
-MAX_ROWS: Final = 500
-"""Maximum number of rows used for permutation importance, which is enough to rank the columns."""
-
-N_REPEATS: Final = 5
-"""Number of permutations per column. A single permutation is noisy on a small dataset."""
 
 MAX_COEFFICIENTS: Final = 200
 """Number of coefficients listed for display. An exported model has all of them."""
-
-ROUNDING_ERROR: Final = 1e-12
-"""Differences between scores up to this size count as zero."""
-
-LIMIT_S: Final = 1.0
-"""CPU time budget for permutation importance, in seconds."""
 
 
 def compute_error_metrics(
@@ -87,83 +73,3 @@ def list_coefficients(model: Model, train: Rows) -> list[Coefficient]:
         for k, j in order
         if coef[k, j]
     ]
-
-
-def compute_importance(model: Model, rows: Rows) -> dict[str, float] | None:
-    """Compute the permutation importance of each source column (Breiman 2001, section 10),
-    normalized to sum to 1.
-
-    Return None if no column affects the score or the time budget ends before the first full pass.
-    """
-    if not model.task.has_target or len(rows) < 2:
-        return None
-    random, started = np.random.default_rng(0), time.process_time()
-    rows = rows.take(np.sort(random.permutation(len(rows))[:MAX_ROWS]))
-    features: dict[str, list[int]] = {}
-    for k, column in enumerate(model.task.columns):
-        features.setdefault(column.origin, []).append(k)
-    baseline, drops = _score_model(model, rows), dict.fromkeys(features, 0.0)
-    # Estimated time for one pass over all columns.
-    needed_s = (time.process_time() - started) * len(features)
-    if needed_s > LIMIT_S / 4:
-        rows = rows.take(np.arange(max(int(len(rows) * LIMIT_S / 4 / needed_s), 2)))
-        baseline = _score_model(model, rows)
-    # Predicting a few rows costs as much as predicting hundreds, so the permuted copies of a small
-    # table are scored together.
-    names = list(features)
-    batch_size = max(MAX_ROWS // len(rows), 1)
-    for _ in range(N_REPEATS):
-        scores: list[float] = []
-        for start in range(0, len(names), batch_size):
-            if time.process_time() - started > LIMIT_S:
-                return _normalize(drops)
-            copies = [
-                _permute_columns(rows.X, features[name], random)
-                for name in names[start : start + batch_size]
-            ]
-            scores += _score_copies(model, copies, rows)
-        for name, score in zip(names, scores, strict=True):
-            # A batch rounds differently from a single table, which must not make an unused column
-            # seem important.
-            if abs(baseline - score) > ROUNDING_ERROR:
-                drops[name] += baseline - score
-    return _normalize(drops)
-
-
-def _permute_columns(X: Floats, columns: list[int], random: np.random.Generator) -> Floats:
-    """Return a copy of `X` in which the rows of `columns` are shuffled together."""
-    permuted = X.copy()
-    permuted[:, columns] = X[random.permutation(len(X))[:, None], columns]
-    return permuted
-
-
-def _score_copies(model: Model, copies: list[Floats], rows: Rows) -> list[float]:
-    """Return `_score_model` for each of the feature matrices `copies`, which have the labels of
-    `rows`.
-    """
-    if not isinstance(model, Classifier):
-        return [_score_model(model, Rows(X, rows.y)) for X in copies]
-    probabilities = model.predict_proba(np.concatenate(copies))
-    probabilities = probabilities.reshape(len(copies), len(rows), -1)
-    scores: list[float] = probabilities[:, np.arange(len(rows)), rows.y].mean(axis=1).tolist()
-    return scores
-
-
-def _score_model(model: Model, rows: Rows) -> float:
-    """Return a regressor's score, or a classifier's mean probability of the true class.
-
-    The probability is more informative than accuracy when a class is rare.
-    """
-    if isinstance(model, Classifier):
-        return float(model.predict_proba(rows.X)[np.arange(len(rows)), rows.y].mean())
-    return model.score(rows)
-
-
-def _normalize(drops: dict[str, float]) -> dict[str, float] | None:
-    """Scale permutation importances to sum to 1, counting negative ones as 0. Return None if none
-    is positive.
-    """
-    total = sum(max(drop, 0.0) for drop in drops.values())
-    if 0.0 < total < np.inf:
-        return {name: max(drop, 0.0) / total for name, drop in drops.items()}
-    return None

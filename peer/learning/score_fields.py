@@ -5,7 +5,7 @@ The core holds them for a task's status, so this module imports none of the code
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -47,6 +47,32 @@ class TreeGain(msgspec.Struct, frozen=True):
 
     def describe(self) -> str:
         return compare_scores(self.metric, self.auto, self.present)
+
+
+class Importance(msgspec.Struct, frozen=True):
+    """The `shares` of a model's source columns, which sum to 1, and their `intervals`."""
+
+    shares: dict[str, float]
+    intervals: dict[str, tuple[float, float]]
+
+    def describe(self) -> dict[str, object]:
+        """Return the fields under which a status, an evaluation and a model card hold it."""
+        return {"importance": self.shares, "importance_intervals": self.intervals}
+
+
+class Explanation(ResponseModel, frozen=True):
+    """The `contributions` of the source columns to one answer, the largest first.
+
+    They add up to the difference between the row's `value` and the `average` over the reference
+    rows. The `scale` is the target's own, or the log-odds of the predicted class `label`. With over
+    two classes, these are the mean of its log-odds against each other class.
+    """
+
+    scale: Literal["value", "log-odds"]
+    label: str | None
+    average: float
+    value: float
+    contributions: dict[str, float]
 
 
 class Detail(ResponseModel, frozen=True):

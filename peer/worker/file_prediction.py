@@ -14,7 +14,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from ..learning.explanations import Explainer
 from ..learning.fitted_models import Classifier, Model, Transformer
+from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.io.delimited.tokenizer import NO_GAP, Gap
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
@@ -58,13 +60,15 @@ def predict_table(
     *,
     has_several_targets: bool = False,
     with_probabilities: bool = False,
+    explainer: Explainer | None = None,
     on_progress: ProgressCallback | None = None,
     gap: Gap = NO_GAP,
 ) -> PredictedTable:
     """Return a copy of a data file with prediction columns appended, in the format for `target`.
 
     If the task `has_several_targets`, each one's columns start with its name. `with_probabilities`
-    adds a column for each class. `gap` describes a source that is an excerpt of a stream.
+    adds a column for each class, and the `explainer` of the first model one for each input. `gap`
+    describes a source that is an excerpt of a stream.
 
     A row that cannot be predicted gets empty cells, and is recorded in the table's `tally`.
     """
@@ -85,6 +89,9 @@ def predict_table(
         prefix = f"{each.task.target.name}_" if has_several_targets else ""
         names = list_output_names(each, with_probabilities)
         header += [make_unique_name(prefix + name, table.names) for name in names]
+    if explainer is not None:
+        names = ["scale", "average", *(f"contribution_{name}" for name in explainer.names)]
+        header += [make_unique_name(name, table.names) for name in names]
     notes: list[str] = []
     is_value = [column.texts is None and not column.is_category for column in task.columns]
     tally.has_values = not any(is_value)
@@ -96,7 +103,10 @@ def predict_table(
             columns = [style.texts(cells) for cells in block.columns[: len(table.names)]]
             for model, output in zip(models, outputs, strict=True):
                 columns += format_predictions(model, output, style, with_probabilities)
-            yield zip(*columns, strict=True)
+            rows: Iterator[Sequence[str]] = zip(*columns, strict=True)
+            if explainer is not None:
+                rows = _append_explanations(rows, explainer, X, outputs[0], style)
+            yield rows
         notes.extend(run.list_notes(reader))
 
     blocks = predict_blocks()
@@ -107,6 +117,24 @@ def predict_table(
         rows = require_every_line(rows, table)
         style = replace(style, sheet=check_rewritable(table))
     return PredictedTable(list(style.texts(header)), rows, style, notes, tally, is_in_place)
+
+
+def _append_explanations(
+    rows: Iterator[Sequence[str]],
+    explainer: Explainer,
+    X: Floats,
+    output: Output,
+    style: OutputFormat,
+) -> Iterator[Sequence[str]]:
+    """Yield each row with the scale, the average answer and the contributions, as they are made."""
+    for cells, inputs, is_answered in zip(rows, X, output.is_answered, strict=True):
+        if not is_answered:
+            yield [*cells, *[""] * (2 + len(explainer.names))]
+            continue
+        explanation = explainer.explain(inputs)
+        scale = " of ".join(filter(None, (explanation.scale, explanation.label)))
+        numbers = [explanation.average, *map(explanation.contributions.get, explainer.names)]
+        yield [*cells, *style.texts([scale]), *(style.number(repr(each)) for each in numbers)]
 
 
 def list_output_names(model: Model, with_probabilities: bool) -> list[str]:

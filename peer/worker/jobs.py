@@ -42,14 +42,13 @@ from ..core.tasks.serving.model_history import can_keep_models
 from ..drafting.model_choice import NEURAL_NETWORKS
 from ..home.moved_files import suggest_relocation
 from ..home.served_files import ServedFile, ServedIndex
-from ..learning.embeddings import find_embedding
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.evaluation import compute_evaluation
 from ..learning.fitted_models import Model
 from ..learning.local_statistics import compute_statistics, converge_locally
 from ..learning.metrics import Predictions, predict_in_blocks
-from ..learning.model_diagnostics import compute_error_metrics, compute_importance
+from ..learning.model_diagnostics import compute_error_metrics
 from ..learning.models import fit
 from ..learning.multi_model_tasks.consent_text import warn_of_lacking_targets
 from ..learning.multi_model_tasks.multi_target import (
@@ -235,20 +234,14 @@ class TaskDataset:
         statistics, weights = split_model_arrays(arrays)
         is_evaluated = job.is_evaluated and self.is_held_out
         if self.task.has_submodels:
-            scores = score_submodels(
-                self.task, statistics, self.train, self.test, is_explained=job.is_explained
-            )
+            scores = score_submodels(self.task, statistics, self.train, self.test)
             if not is_evaluated:
                 return {}, scores
             return evaluate_submodels(self.task, statistics, self.train, self.test), scores
         model = fit(self.task, statistics, weights)
         now, detail = _score_rows(model, self.test, select_scored_rows(model, self.test), known)
-        importance = None
-        # The columns of an embedding have no meaning of their own.
-        if job.is_explained and find_embedding(self.task) is None:
-            importance = compute_importance(model, self.test)
         evaluation = compute_evaluation(self.task, model, self.test) if is_evaluated else {}
-        return evaluation, ModelScored(now, detail, importance)
+        return evaluation, ModelScored(now, detail)
 
     def update_weights(self, job: UpdateWeights, arrays: Arrays) -> Arrays:
         """Run local SGD on the training rows, and return the arrays `weights/…`."""
@@ -411,7 +404,7 @@ class JobRunner:
             raise DataError("The stored model has just been deleted.", "try again")
         if arrays and job.serving.is_plain(predictor.task):
             served = replace_shared(served, fit_shared_models(predictor, arrays)[0])
-        return answer_query(served, query)
+        return answer_query(served, query, predictor.train)
 
     def _renew_model(self, task_id: bytes, job: RenewModel, arrays: Arrays) -> ModelRenewed:
         assert self._home is not None
@@ -594,6 +587,7 @@ def renew_model(
     epoch = job.epoch
     gain = None
     report = None
+    importance = None
     try:
         predictor = predictor or _read_predictor(home, file, task, job.settings)
     except DataError as error:
@@ -605,6 +599,7 @@ def renew_model(
                 store_final_rows(file, predictor.train)
         shared = fit_shared_models(predictor, arrays)
         served = predictor.serve(shared, job.basis.serving)
+        importance = predictor.measure_importance(served)
         before = file.read_index()
         known = before.gain if before and before.basis.has_settings_of(job.basis) else None
         gain = known if job.is_interim else predictor.measure_gain(shared, job.basis.serving, known)
@@ -615,7 +610,9 @@ def renew_model(
             )
         if job.with_report:
             report = predictor.report_variant(shared, job.basis.serving)
-    index = ServedIndex(job.basis, served.first.variant, problem, gain, epoch=epoch)
+    index = ServedIndex(
+        job.basis, served.first.variant, problem, gain, epoch=epoch, importance=importance
+    )
     store_served_model(file, served, index, report)
     return served, index
 

@@ -18,7 +18,7 @@ from ..core.jobs import ModelScored
 from ..learning.encoded_dataset import Rows
 from ..learning.evaluation import compute_evaluation
 from ..learning.fitted_models import Model
-from ..learning.model_diagnostics import compute_error_metrics, compute_importance
+from ..learning.model_diagnostics import compute_error_metrics
 from ..learning.multi_model_tasks.consent_text import warn_of_lacking_targets
 from ..learning.multi_model_tasks.gossip_clustering import SEARCH_STEPS
 from ..learning.multi_model_tasks.missing_features import find_observed_columns, list_sources
@@ -32,13 +32,8 @@ from ..learning.multi_model_tasks.submodel_selection import (
 from ..learning.score_fields import Submodels, TargetScore
 
 
-def score_submodels(
-    task: Task, statistics: Arrays, train: Rows, test: Rows, *, is_explained: bool
-) -> ModelScored:
-    """Evaluate a task that trains several models (such as one per target) on the local test rows.
-
-    If `is_explained` is true, include feature importances.
-    """
+def score_submodels(task: Task, statistics: Arrays, train: Rows, test: Rows) -> ModelScored:
+    """Evaluate a task with several models, such as one per target, on the local test rows."""
     models = select_models(task, statistics, train)
     (overall, *clusters) = group_submodels(task, statistics)
     scores = score_targets(task, models, test)
@@ -77,8 +72,7 @@ def score_submodels(
         return ModelScored(now=None, submodels=report)
     labelled = select_target(task, test)
     detail = compute_error_metrics(models[0], labelled)
-    importance = compute_importance(models[0], labelled) if is_explained else None
-    return ModelScored(scores[0], detail, importance, submodels=report)
+    return ModelScored(scores[0], detail, submodels=report)
 
 
 def evaluate_submodels(task: Task, statistics: Arrays, train: Rows, test: Rows) -> Arrays:

@@ -30,11 +30,12 @@ from ..drafting.model_choice import find_neural_network
 from ..learning.encoded_dataset import InputConventions, Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Model
+from ..learning.importance import compute_importance
 from ..learning.input_limits import summarize_own_values
 from ..learning.metrics import Predictions
 from ..learning.models import fit
 from ..learning.multi_model_tasks.submodel_selection import select_models
-from ..learning.score_fields import Assessment, TreeGain
+from ..learning.score_fields import Assessment, Importance, TreeGain
 from ..learning.stats.sufficient_statistics import Floats
 from ..learning.variants.local_trees import can_have_trees
 from ..learning.variants.unsent_statistics import Total, is_summed_classifier
@@ -143,6 +144,12 @@ class RowPredictor:
         own_values = summarize_own_values(self.task, self.train)
         return self.train.conventions._replace(own_values=own_values)
 
+    def measure_importance(self, served: ServedModel) -> Importance | None:
+        """Return the importance of the columns for the first target, if it has test rows."""
+        if 0 not in self._servers or 0 not in served.targets:
+            return None
+        return compute_importance(served.first.model, self._servers[0].split.test)
+
     def measure_gain(
         self, shared: Mapping[int, Model], serving: Serving, known: TreeGain | None
     ) -> TreeGain | None:
@@ -172,7 +179,7 @@ class RowPredictor:
     ) -> JobResult:
         """Answer a query without a stored model. A report covers the query's target."""
         if not isinstance(query, CompareVariants | ReviewModel):
-            return answer_query(self.serve(shared, serving), query)
+            return answer_query(self.serve(shared, serving), query, self.train)
         index = find_target(self.task, shared, query.target)
         server = self._servers.get(index)
         settings = get_target_serving(msgspec.structs.asdict(serving), index)

@@ -21,6 +21,7 @@ from ..core.jobs import JobResult
 from ..core.model_jobs import (
     REFUSAL,
     DescribeForm,
+    ExplainRow,
     ExportModel,
     FilePredicted,
     ModelExported,
@@ -36,7 +37,9 @@ from ..core.model_jobs import (
     TargetPrediction,
     Values,
 )
+from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
+from ..learning.explanations import Explainer
 from ..learning.export.formats import serialize_model
 from ..learning.fitted_models import Model, Transformer
 from ..learning.stats.sufficient_statistics import Floats
@@ -60,11 +63,19 @@ MAX_EXPLAINED_ROWS: Final = 20
 """The odd rows of a list that get notes of their own. Each costs as much as a hundred others."""
 
 
-def answer_query(served: ServedModel, query: ModelQuery[JobResult]) -> JobResult:
-    """Answer a query. Predictions cover all targets, and an export covers the query's target."""
+def answer_query(
+    served: ServedModel, query: ModelQuery[JobResult], train: Rows | None = None
+) -> JobResult:
+    """Answer a query. Predictions cover all targets, and an export covers the query's target.
+
+    Only an explanation needs the training rows.
+    """
     match query:
         case DescribeForm():
             return served.form
+        case ExplainRow():
+            explainer = Explainer(served.first.model, train)
+            return predict_values(served, query.values, query.keep_outliers, explainer)
         case PredictRow():
             return predict_values(served, query.values, query.keep_outliers)
         case PredictRows():
@@ -96,12 +107,16 @@ def find_target(task: Task, trained: Collection[int], name: str | None) -> int:
 
 
 def predict_values(
-    served: ServedModel, values: Values, keep_outliers: Collection[str] = ()
+    served: ServedModel,
+    values: Values,
+    keep_outliers: Collection[str] = (),
+    explainer: Explainer | None = None,
 ) -> RowPredicted:
     """Predict one entered row with the served model and the local baseline. The columns
     `keep_outliers` may have any value. Raises DataError for an unknown column.
     """
-    predicted = _predict_together(served, served.predictor.keep_outliers(keep_outliers), [values])
+    predictor = served.predictor.keep_outliers(keep_outliers)
+    predicted = _predict_together(served, predictor, [values], explainer)
     return msgspec.structs.replace(predicted.rows[0], notes=predicted.notes)
 
 
@@ -126,7 +141,10 @@ def predict_rows(
 
 
 def _predict_together(
-    served: ServedModel, predictor: Predictor, rows: Sequence[Values]
+    served: ServedModel,
+    predictor: Predictor,
+    rows: Sequence[Values],
+    explainer: Explainer | None = None,
 ) -> RowsPredicted:
     run = start_run(served, predictor)
     answers: dict[int, RowPredicted] = {}
@@ -134,7 +152,9 @@ def _predict_together(
     for table in open_entered_rows(predictor.task, rows, predictor.mapping):
         reader = run.open(table)
         for block in reader.blocks():
-            found = _answer_block(served, run, reader, block, with_baseline=True)
+            found = _answer_block(
+                served, run, reader, block, with_baseline=True, explainer=explainer
+            )
             answers.update(zip(block.lines, found, strict=True))
         notes += reader.list_notes()
     notes += run.refused.describe(lambda line: f"row {line} of the entered values")
@@ -198,6 +218,7 @@ def _answer_block(
     block: Block,
     *,
     with_baseline: bool,
+    explainer: Explainer | None = None,
 ) -> Iterator[RowPredicted]:
     """Yield the answer to each row of a block of the reader's mapped table."""
     _, X, outputs = run.predict(reader, block)
@@ -218,6 +239,7 @@ def _answer_block(
     for row, (line, *answers) in enumerate(zip(block.lines, *per_target, strict=True)):
         first = answers[0] if 0 in served.targets else TargetPrediction("", Prediction(), None)
         is_distant = line in run.refused.distant_lines
+        is_answered = outputs[0].is_answered[row]
         yield RowPredicted(
             served.first.variant,
             first.now,
@@ -228,6 +250,7 @@ def _answer_block(
             is_doubtful=bool(first.now.unfamiliar) or is_doubtful[row] or is_distant,
             is_distant=is_distant,
             refusal=refusal if line in run.refused.lines else None,
+            explanation=explainer.explain(X[row]) if explainer and is_answered else msgspec.UNSET,
         )
 
 

@@ -21,6 +21,7 @@ from ...client.models import (
 )
 from ...client.responses import unwrap_response
 from ...learning.errors import DataError
+from ...reports.importance_display import HEADER, list_importance_rows
 from ...reports.metric_display import (
     METRIC_NAMES,
     format_estimate,
@@ -83,6 +84,11 @@ keep_outliers_option = click.option(
     is_flag=True,
     help="Also add the probability of each class, in columns named probability_CLASS.",
 )
+@click.option(
+    "--explain",
+    is_flag=True,
+    help="Also add each column's contribution to the answer, in columns named contribution_COLUMN.",
+)
 @keep_outliers_option
 @sheet_option
 @model_file_option
@@ -105,6 +111,7 @@ def predict(
     require_all: bool,
     timezone: str | None,
     probabilities: bool,
+    explain: bool,
     keep_outliers: tuple[str, ...],
     text: str | None,
     encoder: str | None,
@@ -115,6 +122,9 @@ def predict(
 
     A classifier also adds `probability`, which is that of the predicted class and so measures
     confidence, not risk. To rank rows by the risk of one class, use --probabilities.
+
+    With --explain, a row's contributions add up to the difference between its answer and the
+    `average` answer for this device's training rows. `scale` names their unit.
 
     Columns are matched by name, using the mapping from `data map`. FILE may be - for standard
     input, whose lines are answered as they arrive unless you pass --out.
@@ -128,7 +138,7 @@ def predict(
     Its last column, `unfamiliar`, is true for an input that resembles none of the classes. A
     terminal shows "None of these" for it.
     """
-    from ...client.training_rows import load_predictor, restore_input_header
+    from ...client.training_rows import load_explainer, load_predictor, restore_input_header
     from ...worker.file_prediction import predict_table
     from .input_source import check_output, name_input, open_source, show_progress
     from .input_stream import answer_standard_input, write_rows
@@ -140,6 +150,8 @@ def predict(
         reject_media_options("a vertical task", text, encoder)
         _reject_more_files(more_files)
         _reject_window(window_s)
+        if explain:
+            raise click.UsageError("A vertical task has no explanations.")
         check_output(out, target, file)
         predict_jointly(
             vertical,
@@ -172,6 +184,7 @@ def predict(
         form=chosen_form,
         has_several_targets=bool(per_target),
         with_probabilities=probabilities,
+        explainer=load_explainer(out.home, loaded) if explain else None,
     )
     media = _open_media_model(out, loaded, text, encoder, sheet)
     if media is None:
@@ -290,10 +303,12 @@ def evaluate(
 
     Each metric has a 95 % interval and the score of a trivial baseline. It covers the rows that
     `predict` answers, and the first line counts the others. A warning counts this device's training
-    rows in FILE. For two classes, a table compares several decision thresholds.
+    rows in FILE. For two classes, a table compares several decision thresholds. The last table has
+    the columns that clearly matter to the model, unless FILE has training rows.
     """
     from ...client.file_scores import predict_labelled_file
     from ...client.training_rows import count_training_rows, load_predictor, restore_input_header
+    from ...learning.importance import compute_importance
     from ...learning.threshold_table import tabulate_thresholds
     from ...local_api.response_model import expand_records
     from .input_source import open_source, show_progress
@@ -322,7 +337,8 @@ def evaluate(
     with opened as source, explain_missing_inputs(loaded, file):
         named = restore_input_header(out.home, loaded, source)
         with show_progress(out, "Scoring", source) as on_progress:
-            rows, predictions, n_refused = predict_labelled_file(predictor, named, on_progress)
+            scored = predict_labelled_file(predictor, named, on_progress)
+        rows, predictions, n_refused, sample = scored
         if loaded.task.has_target:
             value = loaded.model.score_predictions(rows.y, predictions.predicted)
             n_trained = count_training_rows(out.home, loaded, rows, source)
@@ -369,6 +385,12 @@ def evaluate(
         if thresholds is not None:
             command = ["chinwag", "model", "use", loaded.task.name, *filter(None, [variant])]
             lines += format_thresholds(thresholds, command if can_choose else [])
+        # Training rows would credit the columns that the model has only memorized.
+        importance = None if n_trained else compute_importance(loaded.model, sample)
+        result |= importance.describe() if importance else {"importance": None}
+        if importance is not None:
+            ranking = list_importance_rows(importance.shares, importance.intervals)
+            lines += ["", *align_columns([HEADER, *ranking])]
     out.print_result(result, *lines)
     _note_model(out, loaded)
 

@@ -170,13 +170,14 @@ class Forest:
         self._flag_start = np.zeros(size, np.int64)
         self._flag_start[nodes[is_subset]] = flags.shape[1] * np.arange(1, len(flags) + 1)
         self._threshold[nodes[is_subset]] = np.inf
+        self._parent = np.concatenate([nodes.repeat(2), self._roots])
 
     def predict(self, X: Floats) -> Floats:
         """Return each row's leaf values summed over all trees, with shape (n, outputs).
 
         X may be a NumPy array or a proxy array for ONNX export.
         """
-        values = np.concatenate([feature.extract(X) for feature in self._features], axis=1)
+        values = self._extract(X)
         block = max(BLOCK_CELLS // max(len(self._roots), 1), 1)
         if type(X) is not np.ndarray or len(X) <= block:
             return self._traverse(values)
@@ -184,20 +185,52 @@ class Forest:
             [self._traverse(values[start : start + block]) for start in range(0, len(X), block)]
         )
 
+    def list_paths(self) -> NDArray[np.int64]:
+        """Return each leaf with its ancestors (leaves, depth + 1). The root fills a short path."""
+        levels = [np.flatnonzero(self._left == np.arange(len(self._left)))]
+        for _ in range(self._depth):
+            levels.append(self._parent[levels[-1]])
+        return np.column_stack(levels)
+
+    def count_rows(self, X: Floats) -> NDArray[np.int64]:
+        """Return the number of the rows X that reach each node."""
+        leaves = self._descend(self._extract(X), self._roots, self._depth)
+        counts = np.bincount(leaves.ravel(), minlength=len(self._left))
+        paths = self.list_paths()
+        totals = np.zeros_like(counts)
+        is_new = np.diff(paths, prepend=-1) != 0
+        np.add.at(totals, paths, is_new * counts[paths[:, :1]])
+        return totals
+
+    def choose_children(self, row: Floats) -> NDArray[np.int64]:
+        """Return the child to which each node would send a row (d,)."""
+        return self._descend(self._extract(row[None]), np.arange(len(self._left)), 1).ravel()
+
+    def _extract(self, X: Floats) -> Floats:
+        return np.concatenate([feature.extract(X) for feature in self._features], axis=1)
+
     def _traverse(self, values: Floats) -> Floats:
-        """Route all rows through all trees, one level at a time, and return the summed leaf values
-        with shape (n, outputs).
-        """
-        codes = np.where(self._is_categorical, values, 0.0).astype(np.int64)
-        zeros: NDArray[np.int64] = codes[:, :1] * np.int64(0)
+        """Return the summed leaf values of all trees, with shape (n, outputs)."""
         if not self._depth:
+            zeros = np.where(self._is_categorical, values, 0.0).astype(np.int64)[:, :1] * np.int64(
+                0
+            )
             return zeros + np.zeros(self._to_outputs.shape[1])
+        leaves = self._descend(values, self._roots, self._depth)
+        margins: Floats = look_up(self._values, leaves) @ self._to_outputs
+        return margins
+
+    def _descend(
+        self, values: Floats, starts: NDArray[np.int64], n_levels: int
+    ) -> NDArray[np.int64]:
+        """Route all rows down from each of the nodes `starts`, and return where they arrive."""
+        codes = np.where(self._is_categorical, values, 0.0).astype(np.int64)
+        nodes: NDArray[np.int64] = codes[:, :1] * np.int64(0) + starts
         codes = np.concatenate([codes, codes], axis=1)
         values = np.concatenate(
             [np.where(np.isnan(values), end, values) for end in (-np.inf, np.inf)], axis=1
         )
-        nodes = zeros + self._roots
-        for _ in range(self._depth):
+        for _ in range(n_levels):
             columns = look_up(self._column, nodes)
             is_right = (_pick(values, columns) > look_up(self._threshold, nodes)).astype(np.int64)
             if len(self._flags):
@@ -206,8 +239,7 @@ class Forest:
                     look_up(self._flag_start, nodes) + _pick(codes, columns),
                 )
             nodes = look_up(self._left, nodes) + is_right
-        margins: Floats = look_up(self._values, nodes) @ self._to_outputs
-        return margins
+        return nodes
 
 
 def _pick(rows: NDArray[Any], columns: NDArray[np.int64]) -> Any:

@@ -77,9 +77,9 @@ class TaskStatus(ResponseModel, frozen=True):
     this device's data, or is null if that is unknown.
 
     The following fields are never shared with peers. `typical_error` applies to regression, and
-    `recall_alone` and `recall` give per-class recall. `importance` gives relative feature
-    importance. `history_alone` and `history_now` are downsampled (time, score) series since the
-    task started on this device. `joined` lists when other devices joined, and their names.
+    `recall_alone` and `recall` give per-class recall. `importance` gives each column's share in
+    the served model. `history_alone` and `history_now` are downsampled (time, score) series since
+    the task started on this device. `joined` lists when other devices joined, and their names.
     """
 
     id: str
@@ -127,6 +127,8 @@ class TaskStatus(ResponseModel, frozen=True):
     joined: list[tuple[float, str]]
     is_undescribed: bool | UnsetType = UNSET
     """True if a fault has prevented this task's description. `why` names it."""
+    importance_intervals: dict[str, tuple[float, float]] | UnsetType = UNSET
+    """The 95 % intervals of `importance`. A column whose interval includes 0 has no share."""
     created: int | UnsetType = UNSET
     training_progress: float | UnsetType = UNSET
     """The completed share of the gossip training that is under way. `is_settled` is then false."""

@@ -17,6 +17,7 @@ from ...core.jobs import JobResult
 from ...core.model_jobs import (
     REFUSAL,
     DescribeForm,
+    ExplainRow,
     ExportModel,
     FilePredicted,
     ModelQuery,
@@ -28,6 +29,7 @@ from ...core.model_jobs import (
     explain_missing_joint_model,
 )
 from ...learning.embeddings import Embedding, parse_embedding
+from ...learning.score_fields import Explanation
 from ...schemas.requests import RequestModel
 from ...schemas.responses import Number, ResponseModel
 from ...text.errors import ControlError, Exit
@@ -48,7 +50,8 @@ class Question(RequestModel, frozen=True):
     """One input row in `values`, or a list of `rows`, keyed by the column names from
     `GET /predict/{id}`. Omitted or null values count as missing. A model of text takes one value,
     the text, under any name. The columns `keep_outliers` are predicted even if the model has
-    learned from nothing like their values.
+    learned from nothing like their values. With `explain`, the owner also gets each column's
+    contribution to the answer to `values`.
     """
 
     values: dict[str, str | int | float | None] | None = None
@@ -56,6 +59,7 @@ class Question(RequestModel, frozen=True):
         None
     )
     keep_outliers: tuple[str, ...] = ()
+    explain: bool = False
 
 
 class Field(ResponseModel, frozen=True):
@@ -122,7 +126,7 @@ class Answers(ResponseModel, frozen=True, kw_only=True):
     unknown category, clipped or distant. A row that `is_distant` keeps its answer although a value
     lies beyond the training rows. `variant` and `epoch` name the model, and `model_version` a kept
     one that is served instead of the newest. The holder of a prediction token gets no `alone` and
-    no notes.
+    no notes. A row that has an answer gets an `explanation` on request.
     """
 
     now: Answer
@@ -137,6 +141,7 @@ class Answers(ResponseModel, frozen=True, kw_only=True):
     epoch: int | None
     targets: list[TargetAnswers] | UnsetType = UNSET
     model_version: int | UnsetType = UNSET
+    explanation: Explanation | UnsetType = UNSET
 
 
 class AnswerList(ResponseModel, frozen=True):
@@ -157,6 +162,9 @@ async def run_model_job[R: JobResult](
     """
     task, card = resolve_task(daemon, request, for_model=True)
     is_published = request.scope.get(TOKEN_TASK) is not None
+    if is_published and isinstance(query, ExplainRow):
+        problem = "An explanation reveals this device's rows, so a prediction token gets none."
+        raise RequestRefused(403, problem, "leave out 'explain'", Exit.REFUSED)
     turn = request.app.state.predictions.take_turn(request, task, has_token=is_published)
     async with turn if isinstance(query, PredictRow | PredictRows | PredictFile) else nullcontext():
         result = await daemon.ask_model(task, query, is_published=is_published)
@@ -211,13 +219,15 @@ def routes(daemon: Daemon) -> list[Route]:
         """Predict one row, or a list of rows, without storing them."""
         if (question.values is None) == (question.rows is None):
             raise ControlError("Send either 'values' or 'rows'.", None, Exit.USAGE)
+        if question.explain and question.values is None:
+            raise ControlError("'explain' applies to one row.", "send 'values'", Exit.USAGE)
         _, card = resolve_task(daemon, request, for_model=True)
         embedding = parse_embedding([column["name"] for column in card.get("columns", ())])
         query: ModelQuery[RowPredicted | RowsPredicted]
         if question.values is not None:
-            query = PredictRow(
-                await _read_row(daemon, embedding, question.values), question.keep_outliers
-            )
+            row = await _read_row(daemon, embedding, question.values)
+            query_type = ExplainRow if question.explain else PredictRow
+            query = query_type(row, question.keep_outliers)
         else:
             rows = [await _read_row(daemon, embedding, values) for values in question.rows or ()]
             query = PredictRows(rows, question.keep_outliers)

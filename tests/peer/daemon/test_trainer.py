@@ -160,7 +160,6 @@ def test_open_train_and_score_jobs(with_shared_trainer, rows):
         assert set(weights) == {"weights/coef", "weights/intercept"}
         scored = await trainer.run(Train(ID, ScoreModel(is_explained=True), statistics | weights))
         assert scored.result.now >= 0.9
-        assert sum(scored.result.importance.values()) == pytest.approx(1.0)
 
     with_shared_trainer(use)
 

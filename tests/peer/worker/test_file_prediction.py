@@ -42,7 +42,7 @@ def test_each_note_counts_all_blocks(model, make_file):
     assert table.notes[:-2] == list(whole.notes)
     assert len(table.tally.refused.lines) == len(table.tally.refused.distant_lines) == 30
 
-    _, scored, n_refused = predict_labelled_file(Predictor.build([model]), source)
+    _, scored, n_refused, _ = predict_labelled_file(Predictor.build([model]), source)
     is_answered = np.array(expected) != ""
     assert n_refused == 30
     np.testing.assert_array_equal(scored.truth, whole.y[is_answered])

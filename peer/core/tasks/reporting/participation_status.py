@@ -166,6 +166,7 @@ def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:
         "is_forgotten": participation.unlearning.is_unlearned,
         "alarm": scoring.alarm,
         "evaluation": None,
+        "importance": None,  # The daemon adds that of the served model.
         **_describe_result(participation),
         **scoring.describe_metrics(opened),
     }

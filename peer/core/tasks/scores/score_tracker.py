@@ -11,8 +11,6 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final
 
-import msgspec
-
 from protocol.cards.tasks import Task
 from protocol.exchange import Epoch
 from protocol.tensors import Arrays
@@ -38,7 +36,7 @@ took, and its limit. Without it, a slow trainer would score after every local up
 """
 
 EXPLAIN_EVERY_S: Final = 60.0
-"""Minimum seconds between feature importance computations for continuously trained weights. Each
+"""Minimum seconds between searches for a better variant of continuously trained weights. Each
 may take a second.
 """
 
@@ -81,7 +79,7 @@ class ScoreTracker:
         self.history = ScoreHistory(task_id, history, [(s.at, s.now) for s in saved])
         self.now: float | None = self.past[-1].now if self.past else None
         self._detail = NO_SCORES
-        """Additional metrics from the last scoring job, and the most recent feature importances."""
+        """Additional metrics from the last scoring job."""
         self._explained_at = -math.inf
         self.is_due = True
         """True if the model or the held-out data has changed since the last score."""
@@ -124,9 +122,7 @@ class ScoreTracker:
         self._begun_at = now
 
     def may_explain(self, now: float) -> bool:
-        """Return True if the rate limit allows computing feature importances now, and count that
-        computation.
-        """
+        """Return True if the rate limit allows a search for a better variant now, and count it."""
         if self._is_trained_by_gossip and now < self._explained_at + EXPLAIN_EVERY_S:
             return False
         self._explained_at = now
@@ -169,8 +165,6 @@ class ScoreTracker:
         if self._epoch is not None and (event.arrays or self._task.has_private_sums):
             self._pending_evaluation = self._epoch, event.arrays
         self.now = current
-        if not event.job.is_explained:
-            scored = msgspec.structs.replace(scored, importance=self._detail.importance)
         self._detail = scored
         score = AddScore(self._task_id, Seconds(now), exchanges, current)
         self.past = [*self.past, score][-MAX_SCORES:]
@@ -221,8 +215,7 @@ class ScoreTracker:
         return [[s.at, s.exchanges, s.now] for s in self.past[-MAX_SHOWN:]]
 
     def describe_metrics(self, opened: RowsOpened | None) -> TaskStatus:
-        """Return the typical error, recall, feature importances and score history for local display
-        only.
+        """Return the typical error, recall and score history for local display only.
 
         `opened` describes the local dataset.
         """
@@ -239,7 +232,6 @@ class ScoreTracker:
             "typical_error": errors if errors.now is not None else None,
             "recall_alone": alone.recall,
             "recall": now.recall,
-            "importance": self._detail.importance,
             "assessment": self._detail.assessment,
         }
         if self._task.has_submodels:

@@ -91,9 +91,7 @@ def train_cohort(task, sites, may_sit_out=False):
 
 
 def summarize(task, statistics, site):
-    return " ".join(
-        score_submodels(task, statistics, site, site, is_explained=False).submodels.summary
-    )
+    return " ".join(score_submodels(task, statistics, site, site).submodels.summary)
 
 
 @in_both_modes

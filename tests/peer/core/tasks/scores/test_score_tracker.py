@@ -26,7 +26,7 @@ def make_tracker(target: str, *classes: str) -> ScoreTracker:
 
 
 def compute_metrics(tracker, scored, own, at=1.0):
-    job = ScoreModel(is_explained=scored.importance is not None)
+    job = ScoreModel()
     tracker.on_scored(Trained(TASK, job, scored), 0, own, at)
     return tracker.describe_metrics(own)
 
@@ -43,7 +43,7 @@ def test_regression_reports_typical_error_with_unit(target: str, unit: str | Non
     assert (metrics["recall"], metrics["recall_alone"]) == (None, None)
 
 
-def test_classification_reports_recall_and_retains_importances() -> None:
+def test_classification_reports_recall() -> None:
     own = RowsOpened(
         rows=9,
         train_rows=9,
@@ -55,13 +55,13 @@ def test_classification_reports_recall_and_retains_importances() -> None:
         make_tracker("fault", "no", "yes"),
         Detail(error=None, recall={"no": 1.0, "yes": 0.75}),
     )
-    compute_metrics(tracker, ModelScored(0.9, detail, {"outside": 1.0}), own)
+    compute_metrics(tracker, ModelScored(0.9, detail), own)
     metrics = compute_metrics(tracker, ModelScored(0.8, detail), own, at=2.0)
     assert (metrics["recall_alone"], metrics["recall"]) == (
         {"no": 1.0, "yes": 0.5},
         {"no": 1.0, "yes": 0.75},
     )
-    assert (metrics["importance"], metrics["typical_error"]) == ({"outside": 1.0}, None)
+    assert metrics["typical_error"] is None
     assert (metrics["history_alone"], metrics["history_now"]) == (
         [[1.0, 0.8], [2.0, 0.8]],
         [[1.0, 0.9], [2.0, 0.8]],
@@ -72,7 +72,7 @@ def test_classification_reports_recall_and_retains_importances() -> None:
     assert not any(tracker.describe_metrics(None).values())
 
 
-def test_importances_of_trained_model_are_rate_limited() -> None:
+def test_search_for_a_better_variant_is_rate_limited() -> None:
     task = draft_task((Column("outside", False),), Target("fault", ("no", "yes")), "logistic", 0.1)
     tracker = ScoreTracker(TASK, task, ())
     assert [tracker.may_explain(at) for at in (0.0, 59.0, 60.0, 61.0)] == [True, False, True, False]
