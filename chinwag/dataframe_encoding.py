@@ -23,7 +23,8 @@ from peer.tabular.dates.date_doubts import describe_day_order
 from peer.tabular.dates.date_formats import DateFormat, DateFormatDetector
 from peer.tabular.dates.new_dates import NewDateDetector
 from peer.tabular.dates.time_zones import add_time_zones
-from peer.tabular.encoding.encoders import add_conventions, build_encoders, collect_conventions
+from peer.tabular.encoding.encoders import build_encoders, collect_conventions
+from peer.tabular.encoding.training_reading import NO_TRAINING, TrainingReading, inherit_reading
 from peer.tabular.io.cells.fast_numbers import NumberCells
 from peer.tabular.io.cells.label_text import shorten_label
 from peer.tabular.io.cells.number_formats import ColumnFormat
@@ -200,8 +201,8 @@ class FrameReader:
 
         Raises ValueError if a column is absent or a numeric column holds other values.
         """
-        mapping = add_conventions({}, self.conventions, self.model)
-        encoded, notes, _ = self._encode(X, mapping, is_new=is_new)
+        mapping, training = inherit_reading({}, self.conventions, self.model)
+        encoded, notes, _ = self._encode(X, mapping, training, is_new=is_new)
         return encoded, notes
 
     def learn_conventions(self, X: Any) -> FrameReader:
@@ -213,7 +214,7 @@ class FrameReader:
             for name in getattr(X, "columns", ())
             if (zone := find_time_zone(X[name]))
         }
-        conventions = self._encode(X, add_time_zones({}, named_zones), is_new=False)[2]
+        conventions = self._encode(X, add_time_zones({}, named_zones), NO_TRAINING, is_new=False)[2]
         names = {remove_controls(str(name)): name for name in X.columns}
         spellings = {
             source: _add_raw_spellings(X[names[source]], known)
@@ -222,7 +223,7 @@ class FrameReader:
         return replace(self, conventions=conventions._replace(spellings=spellings))
 
     def _encode(
-        self, X: Any, mapping: Mapping[str, str], *, is_new: bool
+        self, X: Any, mapping: Mapping[str, str], training: TrainingReading, *, is_new: bool
     ) -> tuple[Floats, list[str], InputConventions]:
         names = {remove_controls(str(name)): name for name in getattr(X, "columns", ())}
         if missing := [c.origin for c in self.columns if c.origin not in names]:
@@ -243,13 +244,14 @@ class FrameReader:
         for source in dated:
             detector = DateFormatDetector()
             if is_new:
-                detector = NewDateDetector(source, mapping, allow_unix=False)
+                order = training.date_orders.get(source, "")
+                detector = NewDateDetector(order, allow_unix=False)
             detector.add(cells[source])
             form = forms[source] = self._choose_date_format(source, detector.form)
             if self.conventions is None and not is_new and form is not None and form.is_unclear:
                 require_clear_text(describe_day_order(source, detector.ambiguous_cell, form, ""))
         encoders = build_encoders(
-            self.columns, mapping, [forms.get(c.origin) for c in self.columns]
+            self.columns, mapping, [forms.get(c.origin) for c in self.columns], training=training
         )
         notes: list[str] = []
         for indices, encoder in encoders:

@@ -31,7 +31,7 @@ from peer.learning.models import fit
 from peer.learning.models.base import CohortInfo
 from peer.learning.secagg.multi_step_algorithm import run_locally
 from peer.learning.secagg.training import train
-from peer.tabular.loader import read_to_predict
+from peer.tabular.loader import PredictionInput, open_to_predict
 from peer.tabular.new_task_request import propose_card
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
 from peer.text.user_messages import get_cause
@@ -125,7 +125,8 @@ def _score_chinwag(task: Task, splits: Sequence[DatasetSplit], path: str, trial:
     sites = zip(splits, cohorts, strict=True)
     parts = run_locally([train(task, split.train, cohort) for split, cohort in sites])[0]
     model = fit(task, parts["statistics"], parts.get("weights"))
-    X, _ = read_to_predict(task, path, {})
+    reader = PredictionInput(task, open_to_predict(task, path, {}), {})
+    X = np.concatenate([features for _, features in reader.encode_blocks()])
     predicted = model.predict(X)
     if trial.classes:
         predicted = np.array(task.target.classes, dtype=object)[predicted]

@@ -17,6 +17,7 @@ from peer.learning.errors import DataError
 from peer.learning.fitted_models import Model
 from peer.learning.input_limits import find_input_limits
 from peer.learning.stats.sufficient_statistics import Floats
+from peer.tabular.encoding.training_reading import inherit_reading
 from peer.tabular.io.memory_source import MemorySource
 from peer.tabular.io.table import read_table
 from peer.tabular.profiling.column_format_detector import find_column_codes
@@ -210,7 +211,8 @@ class InputValidationMixin:
             limits = find_input_limits(self.model_)
         encoder: RawRowEncoder | None = getattr(self, "_raw_encoder", None)
         models = getattr(self, "target_models_", [self.model_])
-        return Predictor(models, encoder.conventions if encoder else {}, limits)
+        reading = encoder.plain if encoder else inherit_reading({}, None)
+        return Predictor(models, *reading, limits)
 
     def _encode_for_predict(self, X: Any, run: PredictionRun) -> Any:
         refused = run.refused

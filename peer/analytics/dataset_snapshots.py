@@ -25,7 +25,6 @@ from ..tabular.io.source_spec import Source, SourceLike
 from ..tabular.io.table import Table, process_table
 from ..tabular.mapping.column_names import (
     ABSENT,
-    LEGACY_KEY,
     UNIT_KEY_SUFFIX,
     resolve_mapping,
     split_key,
@@ -199,7 +198,7 @@ def _check_mapping(
     """
     numeric = [column.name for column in card.columns if column.is_numeric and not column.is_date]
     for key, value in mapping.items():
-        if key != LEGACY_KEY and split_key(key, names)[0] is None:
+        if split_key(key, names)[0] is None:
             raise DataError(
                 describe_unknown_column(key.removesuffix(UNIT_KEY_SUFFIX), names),
                 "write --map STUDY_COLUMN=FILE_COLUMN",

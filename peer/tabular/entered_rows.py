@@ -11,6 +11,7 @@ from protocol.cards.tasks import Task
 
 from ..learning.errors import DataError
 from ..text.cell_text import parse_float
+from .encoding.training_reading import TrainingReading
 from .io.cells.fast_numbers import NumberCells
 from .io.delimited.non_data_row_filter import IrregularLines
 from .io.delimited.tokenizer import Block
@@ -35,7 +36,7 @@ class _SomeRows(MemorySource):
 
 
 def open_entered_rows(
-    task: Task, rows: Sequence[Mapping[str, str | float | None]], mapping: Mapping[str, str]
+    task: Task, rows: Sequence[Mapping[str, str | float | None]], training: TrainingReading
 ) -> list[Table]:
     """Return tables that hold the rows, the largest first. Raises DataError for an unknown column.
 
@@ -56,7 +57,7 @@ def open_entered_rows(
         cells = [_read_value(values.get(name), is_numeric=name in numeric) for name in names]
         groups.setdefault(tuple(map(type, cells)), {})[line] = cells
     ordered = sorted(groups.values(), key=len, reverse=True)
-    return [_open_group(names, group, mapping) for group in ordered]
+    return [_open_group(names, group, training) for group in ordered]
 
 
 def _read_value(value: str | float | None, *, is_numeric: bool) -> str | float:
@@ -66,14 +67,14 @@ def _read_value(value: str | float | None, *, is_numeric: bool) -> str | float:
 
 
 def _open_group(
-    names: Sequence[str], rows: Mapping[int, Sequence[str | float]], mapping: Mapping[str, str]
+    names: Sequence[str], rows: Mapping[int, Sequence[str | float]], training: TrainingReading
 ) -> Table:
     columns: dict[str, Sequence[str]] = {
         name: cells if isinstance(cells[0], str) else NumberCells(np.array(cells))
         for name, cells in zip(names, zip(*rows.values(), strict=True), strict=True)
     }
     table = _SomeRows("the entered values", columns=columns, lines=list(rows)).open()
-    if has_only_measurements(columns.values(), mapping):
+    if has_only_measurements(columns.values(), training.numbers.values()):
         # Inferring the formats would take most of the time for a wide row, such as an embedding.
         return SettledSource(table.source.location, table=table, date_formats={}).open()
     return table

@@ -19,11 +19,10 @@ from protocol.cards.tasks import DEFAULT_MAX_ROWS, Column, Task
 
 from ..learning.contradicting_rows import note_contradiction
 from ..learning.differential_privacy.adaptive_clipping import describe_clipped_tail
-from ..learning.encoded_dataset import WEIGHT_KEY, NumberConvention, Rows, keep_in_place
+from ..learning.encoded_dataset import WEIGHT_KEY, Rows, keep_in_place
 from ..learning.errors import DataError
 from ..learning.unknown_labels import describe_unknown_labels, suggest_addition
 from ..text.user_messages import add_hint
-from .dates.date_formats import ORDER_KEY_SUFFIX
 from .encoding.clipping import clip_to_range
 from .encoding.derived_table import derive_table
 from .encoding.feature_builder import FeatureBuilder
@@ -31,8 +30,8 @@ from .encoding.incomplete_rows import ends_in_left_out_rows, find_complete_rows
 from .encoding.missing_inputs import MissingInputs
 from .encoding.sample_weights import add_sample_weights
 from .encoding.target_encoding import TargetBuilder
+from .encoding.training_reading import NO_TRAINING, TrainingReading
 from .encoding.winsorizing import Winsorizer
-from .entered_rows import open_entered_rows
 from .io.delimited.non_data_row_filter import IrregularLines
 from .io.delimited.tokenizer import Block
 from .io.growing_file_reader import ProgressCallback
@@ -50,7 +49,7 @@ from .mapping.mapped_table import MappedTable, map_table
 from .mapping.target_columns import find_target_tasks
 from .private_reading import check_private_source
 from .profiling.column_types import MIN_CATEGORY_ROWS
-from .profiling.number_conventions import FORMAT_KEY_SUFFIX, mark_distant_codes
+from .profiling.number_conventions import mark_distant_codes
 from .profiling.number_format_inference import split_progress
 from .refused_rows import NO_INPUTS, RefusedRows
 from .series.series_selection import map_first_series
@@ -82,6 +81,7 @@ def read_rows(
     allow_missing: bool = False,
     keep_outliers: bool = False,
     on_progress: Callable[[float], None] | None = None,
+    training: TrainingReading = NO_TRAINING,
 ) -> Rows:
     """Load a task's features and targets from a file or `sklearn:NAME`.
 
@@ -98,6 +98,8 @@ def read_rows(
         Leave gross outliers as they are instead of winsorizing them. `allow_missing` implies this.
     on_progress : callable, optional
         Receives the fraction of the file read so far.
+    training : TrainingReading, optional
+        The reading that a file of test rows inherits.
 
     Raises
     ------
@@ -112,6 +114,7 @@ def read_rows(
         allow_missing=allow_missing,
         keep_outliers=keep_outliers,
         on_progress=on_progress,
+        training=training,
     )[0]
 
 
@@ -126,6 +129,7 @@ def read_rows_and_table(
     skip_unknown_labels: bool = False,
     on_progress: Callable[[float], None] | None = None,
     observers: Sequence[TableObserver] = (),
+    training: TrainingReading = NO_TRAINING,
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
     """Load a task's features and targets from a data file, with the same arguments as `read_rows`.
 
@@ -140,6 +144,7 @@ def read_rows_and_table(
             table,
             mapping,
             on_progress,
+            training,
             allow_missing=allow_missing,
             keep_outliers=keep_outliers,
             skip_unknown_labels=skip_unknown_labels,
@@ -240,6 +245,7 @@ def prepare_table(
     *,
     purpose: Purpose,
     absent_targets: Collection[str] = (),
+    training: TrainingReading = NO_TRAINING,
 ) -> PreparedTable:
     """Map a table to a task's columns, and apply the task's definitions. Raises DataError."""
     for name in list_derived_names(task):
@@ -267,13 +273,13 @@ def prepare_table(
     )
     check_distinct_columns(request, table, mapping)
     is_shared = purpose == "training"
-    # A file of test rows is read like training rows, but its mapping has their conventions. A
+    # A file of test rows is read like training rows, but inherits their conventions. A
     # forecast has no new rows, because it learns from the log that it continues.
-    is_test = task.epsilon is None and any(
-        key.endswith((ORDER_KEY_SUFFIX, FORMAT_KEY_SUFFIX)) for key in mapping
-    )
+    is_test = task.epsilon is None and bool(training.numbers or training.date_orders)
     is_new = task.forecast is None and (is_test or not is_shared)
-    mapped = map_table(request, table, mapping, on_progress, is_shared=is_shared, is_new=is_new)
+    mapped = map_table(
+        request, table, mapping, on_progress, is_shared=is_shared, is_new=is_new, training=training
+    )
     return _apply_definitions(task, mapped, is_shared=is_shared)
 
 
@@ -294,6 +300,7 @@ def _load_rows(
     table: Table,
     mapping: Mapping[str, str],
     on_progress: ProgressCallback | None,
+    training: TrainingReading,
     *,
     allow_missing: bool,
     keep_outliers: bool,
@@ -302,7 +309,12 @@ def _load_rows(
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
     inferring, reading = split_progress(on_progress)
     prepared = prepare_table(
-        task, table, mapping, inferring, purpose="scoring" if allow_missing else "training"
+        task,
+        table,
+        mapping,
+        inferring,
+        purpose="scoring" if allow_missing else "training",
+        training=training,
     )
     task = prepared.task
     mapped = prepared.mapped
@@ -369,6 +381,7 @@ def _load_several_targets(
     table: Table,
     mapping: Mapping[str, str],
     on_progress: ProgressCallback | None,
+    training: TrainingReading,
     *,
     allow_missing: bool,
     keep_outliers: bool,
@@ -389,6 +402,7 @@ def _load_several_targets(
         inferring,
         purpose="scoring" if allow_missing else "training",
         absent_targets=absent,
+        training=training,
     )
     mapped = prepared.mapped
     table = mapped.table
@@ -477,26 +491,6 @@ def _apply_secagg_limits(task: Task, table: Table, rows: Rows, *, allow_missing:
     return replace(rows, notes=(*rows.notes, *notes, *describe_clipped_tail(task, rows.y)))
 
 
-def read_to_predict(
-    task: Task,
-    source: str,
-    mapping: Mapping[str, str],
-    words: Sequence[Sequence[str]] = (),
-    *,
-    is_growing: bool = False,
-) -> tuple[NDArray[np.float64], Table]:
-    """Load features of shape (n, d) for prediction, and also return the table with its parsing
-    notes. No target is needed, and any value may be missing.
-
-    `words` lists the categories that the model knows for each column. Categories are encoded as
-    indices into these lists, or -1 if unknown.
-
-    If `is_growing` is True, an unterminated last line is ignored.
-    """
-    table = open_to_predict(task, source, mapping, is_growing=is_growing)
-    return encode_for_prediction(task, table, mapping, words)
-
-
 def open_to_predict(
     task: Task, source: SourceLike, mapping: Mapping[str, str], *, is_growing: bool = False
 ) -> Table:
@@ -511,7 +505,7 @@ class PredictionInput:
 
     `table` has the formats that were inferred from all its rows. With a record `refused`, each row
     gets its verdict there: it has no prediction if it lacks all inputs, or if a value is
-    unreadable, outside the task's range or a code that is distant under its column's `conventions`.
+    unreadable, outside the task's range or a code that is distant from the `training` rows.
     For the `purpose` of scoring, the table has a target, and only the task's population is read.
     """
 
@@ -524,16 +518,20 @@ class PredictionInput:
         on_progress: ProgressCallback | None = None,
         refused: RefusedRows | None = None,
         *,
-        conventions: Mapping[str, NumberConvention] | None = None,
+        training: TrainingReading = NO_TRAINING,
         purpose: Purpose = "prediction",
     ) -> None:
         inferring, self._on_progress = split_progress(on_progress)
-        prepared = prepare_table(task, table, mapping, inferring, purpose=purpose)
+        # The reader imputes only the automatic codes, and `_judge` refuses the others.
+        automatic = training.accept_codes(training.numbers)
+        prepared = prepare_table(
+            task, table, mapping, inferring, purpose=purpose, training=automatic
+        )
         self.table = prepared.source
         self.task = prepared.task
         self._mapped = prepared.mapped
         self.refused = refused
-        self._conventions = conventions or {}
+        self._conventions = training.numbers
         self._features = FeatureBuilder(
             prepared.task, self._mapped, words, allow_missing=True, refused=refused
         )
@@ -597,44 +595,3 @@ class PredictionInput:
         """Return the notes on how the blocks so far were read."""
         omitted = self._irregular.describe_omitted()
         return (*self._mapped.describe(), *self._features.notes(), *omitted)
-
-
-def encode_for_prediction(
-    task: Task,
-    table: Table,
-    mapping: Mapping[str, str],
-    words: Sequence[Sequence[str]] = (),
-    refused: RefusedRows | None = None,
-) -> tuple[NDArray[np.float64], Table]:
-    """Map, derive and encode the features of an open table, and return them with the table and its
-    parsing notes.
-    """
-    reader = PredictionInput(task, table, mapping, words, refused=refused)
-    blocks = [X for _, X in reader.encode_blocks()]
-    X = np.concatenate([np.empty((0, len(task.columns))), *blocks])
-    return X, replace(reader.table, notes=reader.list_notes())
-
-
-def read_manual_row(
-    task: Task,
-    values: Mapping[str, str | float | None],
-    words: Sequence[Sequence[str]] = (),
-    mapping: Mapping[str, str] | None = None,
-) -> tuple[NDArray[np.float64], list[str]]:
-    """Encode one manually entered row as features of shape (1, d), and return them with notes for
-    the user.
-
-    `values` is keyed by source column and uses the task's units; omitted columns are missing.
-    `words` lists the model's known categories, and `mapping` may state the conventions of the
-    training rows. Raises DataError for an unknown column or a value that the task does not allow.
-    """
-    table = open_manual_row(task, values, mapping or {})
-    X, table = encode_for_prediction(task, table, mapping or {}, words)
-    return X, list(table.notes)
-
-
-def open_manual_row(
-    task: Task, values: Mapping[str, str | float | None], mapping: Mapping[str, str]
-) -> Table:
-    """Return a manually entered row as a table. Raises DataError for an unknown column."""
-    return open_entered_rows(task, [values], mapping)[0]

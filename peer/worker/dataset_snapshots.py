@@ -40,9 +40,8 @@ from ..learning.secagg.compressed_columns import (
 from ..learning.secagg.table_cell_hashes import Cells, Indices, SourceRows
 from ..tabular.io.file_listing import list_files, name_files
 from ..tabular.io.file_validation import source_id
-from ..tabular.io.reading import FORMER_READING, get_reading
+from ..tabular.io.reading import FORMER_READING, attach_reading, get_reading
 from ..tabular.io.source_spec import Source, format_selector, stat_source
-from ..tabular.mapping.column_names import LEGACY_KEY
 from .array_pool import (
     MIN_POOLED_BYTES,
     ArrayPool,
@@ -617,11 +616,11 @@ def _decompress_indices(column: CompressedColumn) -> Words:
 
 
 def _read_by_rules[T](read: Reader[T], settings: ReadSettings) -> tuple[T, Cells]:
-    """Call `read`, and tell it through the mapping if the rules of version 0.8 apply."""
+    """Call `read`, and tell it through the source if the rules of version 0.8 apply."""
     if settings.get("is_legacy"):
-        source = replace(Source.parse(settings["source"]), reading=FORMER_READING.encode())
-        mapping = {**(settings.get("map") or {}), LEGACY_KEY: "yes"}
-        settings = {**settings, "source": str(source), "map": mapping}
+        reading = msgspec.structs.replace(FORMER_READING, is_legacy=True)
+        source = attach_reading(Source.parse(settings["source"]), reading)
+        settings = {**settings, "source": str(source)}
     return read(settings)
 
 

@@ -28,7 +28,7 @@ from ..learning.forecasting.methods import count_training_periods
 from ..learning.models.forecast import to_keyed_rows, to_rows
 from ..learning.multi_model_tasks.multi_target import select_target
 from ..learning.variants.local_trees import can_have_trees
-from ..tabular.encoding.encoders import add_conventions
+from ..tabular.encoding.training_reading import inherit_reading
 from ..tabular.io.delimited.tokenizer import Block
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.reading import Reading, attach_reading, hold_back
@@ -235,14 +235,16 @@ def load_split(
         groups = columns.groups[is_test] if columns.groups is not None and fraction else None
     if test_source:
         unweighted = {key: name for key, name in mapping.items() if key != WEIGHT_KEY}
+        test_mapping, training = inherit_reading(unweighted, rows.conventions)
         # An empty reading lets the task go on if the test file's encoding is ambiguous.
         test = read_rows(
             task,
             str(attach_reading(Source.parse(test_source), Reading())),
-            add_conventions(unweighted, rows.conventions),
+            test_mapping,
             is_growing=is_growing,
             keep_outliers=True,
             on_progress=on_progress,
+            training=training,
         )
         test = replace(test, positions=None)  # They would be taken for those of the training file.
     test.undo_clipping()

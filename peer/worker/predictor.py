@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -18,7 +17,7 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import Task
 
 from ..learning.distant_values import mark_kept_answers
-from ..learning.encoded_dataset import MAX_VALUE, InputConventions, NumberConvention
+from ..learning.encoded_dataset import MAX_VALUE, InputConventions
 from ..learning.fitted_models import Classifier, Model
 from ..learning.input_limits import (
     InputLimits,
@@ -29,15 +28,13 @@ from ..learning.input_limits import (
 )
 from ..learning.missing_value_codes import AUTOMATIC_CODE_LIMIT
 from ..learning.stats.sufficient_statistics import Floats
-from ..tabular.encoding.encoders import add_conventions
+from ..tabular.encoding.training_reading import InheritedReading, TrainingReading, inherit_reading
 from ..tabular.io.delimited.tokenizer import Block
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.text_table import Table
 from ..tabular.loader import PredictionInput, Purpose
 from ..tabular.profiling.number_conventions import (
-    accept_codes,
     mark_distant_codes,
-    parse_conventions,
 )
 from ..tabular.refused_rows import RefusedRows
 from ..text.formatting import plural
@@ -47,13 +44,13 @@ type Mask = NDArray[np.bool_]
 
 @dataclass(frozen=True, eq=False)
 class Predictor:
-    """The `models` of a task's targets, with the `reading` of new rows and their `limits`.
-
-    The reading is a column mapping that also states the conventions of the training rows.
+    """The `models` of a task's targets, with the column `mapping` of new rows, the reading that
+    they inherit from the `training` rows, and their `limits`.
     """
 
     models: Sequence[Model]
-    reading: Mapping[str, str]
+    mapping: Mapping[str, str]
+    training: TrainingReading
     limits: InputLimits
 
     @classmethod
@@ -68,22 +65,17 @@ class Predictor:
         """
         own = conventions.own_values if conventions else None
         first = add_own_sides(models[0], own)
-        reading = add_conventions(mapping or {}, conventions, first)
-        reading = accept_codes(reading, own.confirmed if own else ())
-        return cls([first, *models[1:]], reading, find_input_limits(first, own))
+        mapping, training = inherit_reading(mapping or {}, conventions, first)
+        training = training.accept_codes(own.confirmed if own else ())
+        return cls([first, *models[1:]], mapping, training, find_input_limits(first, own))
 
     @property
     def task(self) -> Task:
         return self.models[0].task
 
-    @cached_property
-    def conventions(self) -> dict[str, NumberConvention]:
-        return parse_conventions(self.reading)
-
-    @cached_property
-    def mapping(self) -> dict[str, str]:
-        """The reading as a table's reader gets it, which imputes only the automatic codes."""
-        return accept_codes(self.reading, self.conventions)
+    @property
+    def reading(self) -> InheritedReading:
+        return InheritedReading(self.mapping, self.training)
 
     def select_target(self, name: str) -> Predictor:
         """Return the predictor of one of several targets."""
@@ -94,7 +86,7 @@ class Predictor:
         if not names:
             return self
         limits = lift_limits(self.task, self.limits, names)
-        return replace(self, reading=accept_codes(self.reading, names), limits=limits)
+        return replace(self, training=self.training.accept_codes(names), limits=limits)
 
 
 class Output(NamedTuple):
@@ -144,7 +136,7 @@ class PredictionRun:
             predictor.models[0].words(),
             on_progress,
             self.refused,
-            conventions=predictor.conventions,
+            training=predictor.training,
             purpose=purpose,
         )
 
@@ -194,7 +186,7 @@ class PredictionRun:
         X = np.where(np.abs(X) > MAX_VALUE, np.nan, X)
         notes = []
         for column, values in zip(self.predictor.task.columns, X.T, strict=True):
-            convention = self.predictor.conventions.get(column.name)
+            convention = self.predictor.training.numbers.get(column.name)
             if convention is None:
                 continue
             is_distant = mark_distant_codes(convention, values)

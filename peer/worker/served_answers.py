@@ -131,7 +131,7 @@ def _predict_together(
     run = start_run(served, predictor)
     answers: dict[int, RowPredicted] = {}
     notes: list[str] = []
-    for table in open_entered_rows(predictor.task, rows, predictor.mapping):
+    for table in open_entered_rows(predictor.task, rows, predictor.training):
         reader = run.open(table)
         for block in reader.blocks():
             found = _answer_block(served, run, reader, block, with_baseline=True)

@@ -42,6 +42,7 @@ def parse_dates(
     infers_order: bool = True,
     counts: Ints | None = None,
     is_new: bool = False,
+    training_order: str = "",
     table: Table | None = None,
     stored: ColumnReading | None = None,
 ) -> tuple[Floats, list[str]]:
@@ -55,13 +56,16 @@ def parse_dates(
     `mapping` holds the user's corrections as {"column:cell": date}, and `command` is the CLI
     command suggested for adding one. Raises DataError for an invalid date. Differential privacy
     needs `infers_order=False`. Such a date is then missing, and no row changes how the others are
-    read. It is also missing in rows to predict or score (`is_new`).
+    read. It is also missing in rows to predict or score (`is_new`), which inherit the
+    `training_order`.
     """
     is_noisy = not infers_order
     overrides = select_overrides(mapping, name)
     written = cells
     cells = [overrides.get(cell, cell) for cell in written]
-    detector = NewDateDetector(name, mapping) if is_new else create_date_detector(is_noisy=is_noisy)
+    detector = (
+        NewDateDetector(training_order) if is_new else create_date_detector(is_noisy=is_noisy)
+    )
     detector.add(cells)
     form = detector.date_form.with_stored_order(stored or ColumnReading())
     form = resolve_day_order(form, overrides)

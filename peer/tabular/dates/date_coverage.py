@@ -121,10 +121,6 @@ MAX_PENDING_DAYS: Final = 2**16
 MAX_LISTED_DAYS: Final = 3
 """Maximum number of placeholders that the notes on one column name."""
 
-RANGE_KEY_SUFFIX: Final = ": training dates"
-"""Suffix of the mapping key that tells the reader of new rows which dates a model was trained
-on.
-"""
 
 CYCLES: Final = {"hour": "a day", "weekday": "a week", "season": "most of the year"}
 """The period that the rows must cover for each calendar feature, shortest first."""

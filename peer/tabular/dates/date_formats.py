@@ -68,9 +68,6 @@ true dates.
 YEAR_2001_S: Final = range(11_323 * DAY_S, 11_688 * DAY_S)
 """The year in which monthly dates such as 24.03.01 all fall if they are misread as day-first."""
 
-ORDER_KEY_SUFFIX: Final = ": training order"
-"""Suffix of the mapping key that tells the reader of new rows how the training rows wrote dates."""
-
 LATEST_YEAR_KEY_SUFFIX: Final = ": latest year"
 """Suffix of the mapping key that states the latest year for which two digits can stand."""
 

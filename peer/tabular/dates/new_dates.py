@@ -6,12 +6,11 @@ cell therefore changes nothing about the others.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
 from ..io.cells.date_parsing import DAY_FIRST, MONTH_FIRST, TIME_ONLY, YEAR_FIRST
-from .date_formats import ORDER_KEY_SUFFIX, ORDER_NAMES, DateFormat, DateFormatDetector
+from .date_formats import ORDER_NAMES, DateFormat, DateFormatDetector
 
 MAX_STRAY_DATES: Final = 2
 """Number of dates in another order that may be mistakes. More show that the file has that order."""
@@ -22,14 +21,14 @@ ORDERS: Final = {name: order for order, name in ORDER_NAMES.items()}
 class NewDateDetector(DateFormatDetector):
     """A detector that keeps the order of the training rows, unless the cells clearly have another.
 
-    `mapping` states that order for the column `name`, if it is known.
+    `order_name` names that order, if it is known.
     """
 
     _may_be_text = False
 
-    def __init__(self, name: str, mapping: Mapping[str, str], *, allow_unix: bool = True) -> None:
+    def __init__(self, order_name: str = "", *, allow_unix: bool = True) -> None:
         super().__init__(allow_unix=allow_unix)
-        self._training_order = ORDERS.get(mapping.get(name + ORDER_KEY_SUFFIX, ""))
+        self._training_order = ORDERS.get(order_name)
 
     @property
     def date_form(self) -> DateFormat:

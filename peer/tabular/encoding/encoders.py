@@ -13,7 +13,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, Protocol
 
-import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
@@ -21,13 +20,11 @@ from protocol.cards.tasks import DATE_PARTS, Column
 
 from ...learning.encoded_dataset import InputConventions
 from ...learning.errors import DataError
-from ...learning.fitted_models import Model
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import MISSING, remove_controls
 from ...text.user_messages import UserMessage, add_hint
 from ..dates.date_coverage import (
     PLAUSIBLE_DAYS,
-    RANGE_KEY_SUFFIX,
     DateRange,
     DayCounts,
     describe_placeholders,
@@ -41,7 +38,6 @@ from ..dates.date_formats import (
     LAST_SHORT_YEAR,
     LATEST_YEAR_KEY_SUFFIX,
     MIN_LATEST_YEAR,
-    ORDER_KEY_SUFFIX,
     DateFormat,
     find_stated_order,
 )
@@ -49,7 +45,6 @@ from ..dates.time_zones import (
     MAX_SUMMER_SHIFT_S,
     UTC,
     ZONE_KEY_SUFFIX,
-    add_time_zones,
     compute_shifts,
     describe_offsets,
     parse_offsets,
@@ -59,16 +54,8 @@ from ..io.cells.fast_numbers import count_cells, factorize
 from ..io.cells.label_text import shorten_label
 from ..io.cells.number_formats import NUMERIC_MISSING
 from ..mapping.class_label_mapping import card_key, find_equal_number
-from ..profiling.number_conventions import FORMAT_KEY_SUFFIX, widen_to_pooled_ranges
 from ..profiling.number_format_inference import CellExamples
-from .model_facts import (
-    FACTS_KEY,
-    OTHER,
-    OTHER_OR_IMPUTED,
-    ModelFacts,
-    collect_model_facts,
-    parse_model_facts,
-)
+from .training_reading import NO_TRAINING, OTHER, OTHER_OR_IMPUTED, TrainingReading
 
 WEEKDAYS: Final = DATE_PARTS[:6]
 HOURS: Final = ("day-sin", "day-cos", "half-day-sin", "half-day-cos")
@@ -88,6 +75,7 @@ def build_encoders(
     forms: Sequence[DateFormat | None],
     *,
     has_decimal_comma: bool = False,
+    training: TrainingReading = NO_TRAINING,
 ) -> list[BoundEncoder]:
     """Create an encoder for each categorical or date source column, paired with the indices of its
     output features.
@@ -96,17 +84,17 @@ def build_encoders(
     date format for each of `columns`.
     """
     found: list[BoundEncoder] = []
-    facts = parse_model_facts(mapping)
     for is_text in (True, False):
         for indices in group_by_source(columns, is_text=is_text):
             outputs = [columns[k] for k in indices]
             overrides = select_overrides(mapping, outputs[0].origin)
             if is_text:
                 found.append(
-                    (indices, CategoryEncoder(outputs, overrides, has_decimal_comma, facts))
+                    (indices, CategoryEncoder(outputs, overrides, has_decimal_comma, training))
                 )
             else:
-                found.append((indices, DateEncoder(outputs, overrides, forms[indices[0]])))
+                dates = training.date_ranges.get(outputs[0].origin, "")
+                found.append((indices, DateEncoder(outputs, overrides, forms[indices[0]], dates)))
     return found
 
 
@@ -131,30 +119,6 @@ def collect_conventions(encoders: Iterable[ColumnEncoder]) -> InputConventions:
             if encoder.order_name:
                 date_orders[source] = encoder.order_name
     return InputConventions(spellings, time_zones, date_ranges, date_orders)
-
-
-def add_conventions(
-    mapping: Mapping[str, str], conventions: InputConventions | None, model: Model | None = None
-) -> dict[str, str]:
-    """Return the column mapping for new rows, which also states how the training rows wrote their
-    dates and numbers, and what the `model` has learned from all devices.
-    """
-    conventions = conventions or InputConventions({}, {})
-    if model is not None:
-        facts = collect_model_facts(model, conventions, mapping)
-        mapping = {
-            **conventions.missing_words,
-            **mapping,
-            FACTS_KEY: msgspec.json.encode(facts).decode(),
-        }
-        conventions = widen_to_pooled_ranges(conventions, model, mapping)
-    ranges = {name + RANGE_KEY_SUFFIX: text for name, text in conventions.date_ranges.items()}
-    orders = {name + ORDER_KEY_SUFFIX: text for name, text in conventions.date_orders.items()}
-    numbers = {
-        name + FORMAT_KEY_SUFFIX: msgspec.json.encode(convention).decode()
-        for name, convention in conventions.numbers.items()
-    }
-    return ranges | orders | numbers | add_time_zones(mapping, conventions.time_zones)
 
 
 def select_overrides(mapping: Mapping[str, str], column: str) -> dict[str, str]:
@@ -211,10 +175,10 @@ class CategoryEncoder:
         columns: Sequence[Column],
         overrides: Mapping[str, str],
         has_decimal_comma: bool = False,
-        facts: ModelFacts | None = None,
+        training: TrainingReading = NO_TRAINING,
     ) -> None:
         self.columns = columns
-        self._facts = facts or ModelFacts()
+        self._training = training
         self.unlisted: set[str] = set()
         """The keys of the unlisted categories encoded so far."""
         self.is_doubtful = np.zeros(0, dtype=bool)
@@ -276,7 +240,7 @@ class CategoryEncoder:
 
     def notes(self, task: str | None, *, is_model: bool) -> list[str]:
         source, messages = self.columns[0].origin, []
-        treatment = self._facts.treatments.get(source, OTHER_OR_IMPUTED if is_model else OTHER)
+        treatment = self._training.treatments.get(source, OTHER_OR_IMPUTED if is_model else OTHER)
         if self._respelled.count and not is_model:
             messages.append(f"{source}: {self._respelled}.")
         if self._renumbered.count:
@@ -297,7 +261,7 @@ class CategoryEncoder:
         for text in self._unknown.texts:
             key = card_key(text, self._has_decimal_comma)
             # The option --category would split a name at its commas.
-            if task and key in self._facts.unlisted.get(source, ()) and "," not in text:
+            if task and key in self._training.unlisted.get(source, ()) and "," not in text:
                 messages.append(_suggest_category(task, source, text))
         return messages
 
@@ -305,8 +269,9 @@ class CategoryEncoder:
 class DateEncoder:
     """Encoder for weekday, time-of-day, season and year features.
 
-    `overrides` maps local cell values to ISO dates, and may declare a time zone and the range of
-    the training dates. `form` is the column's date format, or None if none was detected.
+    `overrides` maps local cell values to ISO dates, and may declare a time zone. `form` is the
+    column's date format, or None if none was detected. `training_dates` is the range of the
+    training rows, if these rows are new.
 
     A placeholder such as 2999-12-31 is reported, but is missing only once the owner maps it.
     Otherwise, rows that a task has already released would change, and a task that allows no missing
@@ -314,13 +279,16 @@ class DateEncoder:
     """
 
     def __init__(
-        self, columns: Sequence[Column], overrides: Mapping[str, str], form: DateFormat | None
+        self,
+        columns: Sequence[Column],
+        overrides: Mapping[str, str],
+        form: DateFormat | None,
+        training_dates: str = "",
     ) -> None:
         self.columns = columns
         overrides = dict(overrides)
         self._zone = overrides.pop(ZONE_KEY_SUFFIX.removeprefix(":"), "")
-        self._training_dates = overrides.pop(RANGE_KEY_SUFFIX.removeprefix(":"), "")
-        overrides.pop(ORDER_KEY_SUFFIX.removeprefix(":"), "")
+        self._training_dates = training_dates
         self._trained: DateRange | None = None
         with suppress(ValueError):  # These are the training rows, or their dates are unknown.
             self._trained = DateRange.parse(self._training_dates)

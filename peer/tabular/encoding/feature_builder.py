@@ -98,7 +98,11 @@ class FeatureBuilder:
             entries |= {f"{column.name}:{cell}": meaning for cell, meaning in meanings.items()}
         date_formats = [mapped.date_formats.get(column.origin) for column in task.columns]
         self._encoders = build_encoders(
-            task.columns, entries, date_formats, has_decimal_comma=self._table.has_decimal_comma
+            task.columns,
+            entries,
+            date_formats,
+            has_decimal_comma=self._table.has_decimal_comma,
+            training=mapped.training,
         )
         for _, encoder in self._encoders:
             if isinstance(encoder, DateEncoder):

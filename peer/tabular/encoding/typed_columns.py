@@ -64,6 +64,7 @@ def read_typed_columns(mapped: MappedTable, columns: Sequence[StudyColumn]) -> T
                 infers_order=not mapped.is_noisy,
                 counts=counts,
                 is_new=mapped.is_new,
+                training_order=mapped.training.date_orders.get(name, ""),
                 table=None if mapped.is_noisy or mapped.is_new else mapped.table,
                 stored=mapped.get_stored_reading(name),
             )

@@ -28,7 +28,7 @@ from ...learning.measurement_units import convert_values
 from ...learning.stats.sufficient_statistics import Floats
 from ...learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX, SuspectCell
 from ...text.cell_text import parse_float
-from ..mapping.column_names import LEGACY_KEY
+from ..io.reading import get_reading
 from ..mapping.mapped_table import MappedTable
 from .encoders import select_overrides
 from .real_spikes import are_real_spikes, list_indicators
@@ -128,7 +128,7 @@ class Winsorizer:
             raise DataError(f"The only choice for {key!r} is {KEEP!r}, not {choice!r}.", remedy)
         is_confirmed = self._mark_confirmed(name, values)
         limit = find_largest_ordinary(values)
-        if limit < np.inf and LEGACY_KEY not in self._mapped.mapping:
+        if limit < np.inf and not get_reading(self._mapped.table.source).is_legacy:
             is_spike = np.abs(values) > limit
             limit = find_largest_real(values, _list_other_values(column, columns, is_spike))
             is_kept = is_spike & (np.abs(values) <= limit)

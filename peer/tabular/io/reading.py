@@ -92,6 +92,9 @@ class Reading(msgspec.Struct, frozen=True, omit_defaults=True):
         True if the source's option "encoding" is a stored guess, and not the owner's word.
     holds_back
         True if the reader leaves out the rows and files that wait.
+    is_legacy
+        True for the snapshot of rows that version 0.8 or an earlier one has released. They must
+        keep their values, because a change would need an approval.
     """
 
     columns: dict[str, ColumnReading] = {}
@@ -104,6 +107,7 @@ class Reading(msgspec.Struct, frozen=True, omit_defaults=True):
     former: tuple[Topic, ...] = ()
     is_encoding_guessed: bool = False
     holds_back: bool = False
+    is_legacy: bool = False
 
     def get_column(self, name: str) -> ColumnReading:
         return self.columns.get(name, ColumnReading())

@@ -20,13 +20,13 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 ABSENT: Final = "NA"
+"""The mapping for a column that a device lacks altogether. It is missing in every row."""
 
 ABSENCE_COST: Final = (
     "The column is then missing in all of this device's rows, which can make the shared model worse for every device. "
     "If the rows were already shared in batched updates, the change may also need a permanent waiver from every owner."
 )
 """The consequences of declaring a column absent, which an owner is told beforehand."""
-"""The mapping for a column that a device lacks altogether. It is missing in every row."""
 
 UNIT_KEY_SUFFIX: Final = ": unit"
 """Suffix of the key that declares a column's unit. It cannot collide with a value, because cells
@@ -40,11 +40,6 @@ SCALE_KEY_SUFFIX: Final = ": scale"
 SAME_SCALE: Final = "same"
 """The entry that confirms a column's unit in one study. The next may use another unit, so a dataset
 does not propose it again.
-"""
-
-LEGACY_KEY: Final = "(legacy reading)"
-"""A key that the store of snapshots adds to a mapping while it reads rows that version 0.8 or an
-earlier one has released. They must keep their values, because a change would need an approval.
 """
 
 WITH_FACTOR: Final = re.compile(

@@ -27,6 +27,7 @@ from ..dates.date_doubts import describe_day_order
 from ..dates.date_formats import DateFormat, DateFormatDetector
 from ..dates.new_dates import NewDateDetector
 from ..encoding.encoders import resolve_day_order, select_overrides
+from ..encoding.training_reading import NO_TRAINING, TrainingReading
 from ..io.delimited.tokenizer import Block
 from ..io.growing_file_reader import ProgressCallback
 from ..io.reading import ColumnReading, get_reading
@@ -67,6 +68,8 @@ class MappedTable:
     is_new : bool
         True for rows to predict or score. They are read as the training rows were, and a bad cell
         does not affect other rows.
+    training : TrainingReading
+        The reading that such rows inherit.
     """
 
     request: ColumnRequest
@@ -77,6 +80,7 @@ class MappedTable:
     date_formats: DateFormats
     is_noisy: bool = False
     is_new: bool = False
+    training: TrainingReading = NO_TRAINING
 
     def get_cells(self, block: Block, name: str) -> Sequence[str]:
         return get_column_cells(block, self.locations[name])
@@ -208,12 +212,13 @@ def map_table(
     *,
     is_shared: bool = True,
     is_new: bool = False,
+    training: TrainingReading = NO_TRAINING,
 ) -> MappedTable:
     """Find the requested columns in a table, and scan it once to settle their formats and units.
 
     `is_shared` is false if nothing that is computed from the rows leaves the device, as in a
     prediction. The restrictions of differential privacy then do not apply. `MappedTable` explains
-    `is_new`.
+    `is_new` and `training`.
 
     Raises
     ------
@@ -229,7 +234,7 @@ def map_table(
     places = {name: place for name, place in locations.items() if isinstance(place, int)}
     is_noisy = request.is_private and is_shared
     table, date_formats = _infer_formats(
-        request, table, mapping, places, on_progress, is_noisy=is_noisy, is_new=is_new
+        request, table, mapping, places, on_progress, training, is_noisy=is_noisy, is_new=is_new
     )
     if is_noisy:
         command = request.command.prefix
@@ -245,7 +250,7 @@ def map_table(
             )
     conversions = plan_conversions(request, table, mapping, locations)
     return MappedTable(
-        request, table, mapping, locations, conversions, date_formats, is_noisy, is_new
+        request, table, mapping, locations, conversions, date_formats, is_noisy, is_new, training
     )
 
 
@@ -264,6 +269,7 @@ def _infer_formats(
     mapping: Mapping[str, str],
     places: Mapping[str, int],
     on_progress: ProgressCallback | None,
+    training: TrainingReading,
     *,
     is_noisy: bool,
     is_new: bool,
@@ -282,7 +288,7 @@ def _infer_formats(
 
     def create_detector(name: str) -> DateFormatDetector:
         if is_new:
-            return NewDateDetector(name, mapping)
+            return NewDateDetector(training.date_orders.get(name, ""))
         return create_date_detector(is_noisy=is_noisy)
 
     detectors = {name: create_detector(name) for name in dated}
@@ -301,6 +307,7 @@ def _infer_formats(
         used={table.names[place]: name for name, place in places.items()},
         declared_numbers=numbers if is_noisy else (),
         new_numbers=numbers if is_new else (),
+        training=training,
     )
     if dated and inferred.dialect != table.dialect:
         # A totals row was dropped after the detectors had seen it.

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
-import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
@@ -29,9 +28,6 @@ from ...learning.stats.sufficient_statistics import Floats
 from ..io.cells.fast_numbers import NumberCells
 from ..mapping.column_names import UNIT_KEY_SUFFIX
 from .missing_codes import FAR_DISTANCE
-
-FORMAT_KEY_SUFFIX: Final = ": training format"
-"""Suffix of the mapping key that holds a column's `NumberConvention` as JSON."""
 
 FAR_DEVIATIONS: Final = 12.0
 """The distance from the mean, in standard deviations, beyond which a code is missing. It leaves
@@ -62,10 +58,13 @@ def learn_convention(
     reach = max(FAR_DISTANCE * (high - low), abs(low), abs(high))
     lowest = 0.0 if low >= 0.0 else low - reach
     plausible = [code for code in CODES if lowest <= code <= max(high + reach, 0.0)]
-    if sample is not None and not np.isnan(sample).all():
-        mean = float(np.nanmean(sample))
+    if sample is not None:
+        sample = np.ascontiguousarray(sample)  # Passes over a column of a matrix are slow.
+        sample = sample[~np.isnan(sample)]
+    if sample is not None and len(sample):
+        mean = float(sample.mean())
         extreme = max(high - mean, mean - low)
-        radius = max(FAR_DEVIATIONS * float(np.nanstd(sample)), abs(mean), TAIL_FACTOR * extreme)
+        radius = max(FAR_DEVIATIONS * float(sample.std()), abs(mean), TAIL_FACTOR * extreme)
         plausible = [code for code in plausible if abs(code - mean) <= radius]
     listed = tuple(sorted(CODES.intersection(codes)))
     return NumberConvention(decimal, has_semicolons, listed, min(plausible), max(plausible))
@@ -132,35 +131,17 @@ def mark_distant_codes(convention: NumberConvention, values: Floats) -> NDArray[
     return is_distant
 
 
-def accept_codes(mapping: Mapping[str, str], names: Collection[str]) -> dict[str, str]:
-    """Return a mapping under which the named columns have only the automatic distant codes."""
-    accepted = dict(mapping)
-    for name, convention in parse_conventions(mapping).items() if names else ():
-        if name in names:
-            accepted[name + FORMAT_KEY_SUFFIX] = msgspec.json.encode(
-                convention.accept_codes()
-            ).decode()
-    return accepted
-
-
 def list_unusual_codes(values: Iterable[float], low: float, high: float) -> list[float]:
     """Return the large codes among `values` that lie outside a range."""
     return sorted(code for code in LARGE_CODES.intersection(values) if not low <= code <= high)
 
 
-def has_only_measurements(columns: Iterable[Sequence[str]], mapping: Mapping[str, str]) -> bool:
+def has_only_measurements(
+    columns: Iterable[Sequence[str]], conventions: Iterable[NumberConvention]
+) -> bool:
     """Return True if all cells are plain numbers, none of which could be a code."""
-    codes = LARGE_CODES.union(*(each.codes for each in parse_conventions(mapping).values()))
+    codes = LARGE_CODES.union(*(each.codes for each in conventions))
     return all(
         isinstance(cells, NumberCells) and codes.isdisjoint(cells.values.tolist())
         for cells in columns
     )
-
-
-def parse_conventions(mapping: Mapping[str, str]) -> dict[str, NumberConvention]:
-    """Return the conventions that a mapping for new rows states, by the card's column names."""
-    return {
-        key.removesuffix(FORMAT_KEY_SUFFIX): msgspec.json.decode(text, type=NumberConvention)
-        for key, text in mapping.items()
-        if key.endswith(FORMAT_KEY_SUFFIX)
-    }

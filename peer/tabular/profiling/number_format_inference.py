@@ -16,7 +16,7 @@ from ...learning.errors import DataError
 from ...learning.measurement_units import looks_like_unit, split_unit_suffix, unit_key
 from ...text.cell_text import parse_float
 from ...text.user_messages import get_options
-from ..encoding.model_facts import parse_model_facts
+from ..encoding.training_reading import NO_TRAINING, TrainingReading
 from ..io.cells.number_formats import ColumnFormat
 from ..io.delimited.non_data_row_filter import TOTALS, IrregularLines
 from ..io.delimited.tokenizer import Block
@@ -25,11 +25,9 @@ from ..io.reading import get_reading
 from ..io.reshaping import UNIT_COLUMN
 from ..io.table import Table
 from ..io.table_questions import build_totals_question, describe_question, format_dataset
-from ..mapping.column_names import LEGACY_KEY
 from .column_format_detector import CellExamples as CellExamples
 from .column_format_detector import FileConventions, FormatDetector
 from .missing_codes import MIN_OTHERS
-from .number_conventions import parse_conventions
 
 MIXED_UNITS: Final = " and "
 """Separator between the units of a column whose rows state different ones."""
@@ -61,6 +59,7 @@ def infer_column_formats(
     used: Mapping[str, str] | None = None,
     declared_numbers: Collection[str] = (),
     new_numbers: Collection[str] = (),
+    training: TrainingReading = NO_TRAINING,
     on_end: Callable[[Sequence[FormatDetector]], None] | None = None,
 ) -> Table:
     """Scan the table and return a copy with column formats and notes on ambiguous values.
@@ -78,7 +77,7 @@ def infer_column_formats(
     numeric whatever their cells hold.
 
     `new_numbers` names the file's numeric columns if its rows are to be predicted or scored. They
-    follow the conventions of the training rows that `mapping` states. Other columns follow the
+    follow the reading of the `training` rows. Other columns follow the
     stored reading that the table's source carries, unless the table `is_private`. `on_end` receives
     the detectors once they have seen all rows.
     """
@@ -99,8 +98,6 @@ def infer_column_formats(
                 card_name,
             )
         )
-    trained = parse_conventions(mapping or {})
-    usual_ranges = parse_model_facts(mapping or {}).usual_ranges
     reading = get_reading(table.source)
     dataset_command = shlex.join(["chinwag", "data", "add", format_dataset(table.source), "--map"])
     for detector in detectors:
@@ -109,13 +106,13 @@ def infer_column_formats(
             detector.stored = reading.get_column(detector.name)
             detector.dataset_command = dataset_command
             detector.holds_back = reading.holds_back
-        if detector.is_new and detector.card_name in trained:
-            detector.training = trained[detector.card_name]
+        if detector.is_new and detector.card_name in training.numbers:
+            detector.training = training.numbers[detector.card_name]
             detector.values.plausible = (detector.training.low, detector.training.high)
-        if detector.is_new and detector.card_name in usual_ranges:
-            detector.values.plausible = usual_ranges[detector.card_name]
+        if detector.is_new and detector.card_name in training.usual_ranges:
+            detector.values.plausible = training.usual_ranges[detector.card_name]
         detector.is_declared_number = detector.name in declared_numbers
-        detector.is_legacy = LEGACY_KEY in (mapping or {})
+        detector.is_legacy = reading.is_legacy
         detector.apply_overrides()
     irregular = IrregularLines()
     stated_units: dict[int, set[str]] = {
@@ -154,6 +151,7 @@ def infer_column_formats(
             used=used,
             declared_numbers=declared_numbers,
             new_numbers=new_numbers,
+            training=training,
             on_end=on_end,
         )
     if on_end is not None:

@@ -7,14 +7,14 @@ import pytest
 
 from peer.tabular.dates.date_formats import DateFormat, DateFormatDetector
 from peer.tabular.dates.time_zones import add_time_zones
-from peer.tabular.encoding.encoders import add_conventions
+from peer.tabular.encoding.training_reading import inherit_reading
 from peer.tabular.io.cells.number_formats import parse_formatted_number
-from peer.tabular.loader import read_rows, read_to_predict
+from peer.tabular.loader import read_rows
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.tabular.profiling.dataset_profile import profile_source
 from peer.vertical.identifiers import are_padded_integers, describe_partial_matches
 from protocol.vertical import JoinRule
-from tests.feature_arrays import read_features
+from tests.feature_arrays import read_features, read_to_predict
 
 
 def list_messages(report):
@@ -252,6 +252,6 @@ def test_new_dates_follow_the_order_of_the_training_file_if_they_can(
     days = [datetime(2026, 1, 1) + timedelta(days=k) for k in range(120)]
     lines = [f"{day.strftime(pattern)},{'yes' if day.day % 2 else 'no'}\n" for day in days]
     train = read_rows(task, make_file("day,fault\n" + "".join(lines)), {})
-    mapping = add_conventions(overrides, train.conventions)
-    X, _ = read_to_predict(task, make_file(f"day,id\n{cell},1\n", "new.csv"), mapping)
+    mapping, training = inherit_reading(overrides, train.conventions)
+    X, _ = read_to_predict(task, make_file(f"day,id\n{cell},1\n", "new.csv"), mapping, training)
     np.testing.assert_array_equal(X[0], train.X[days.index(datetime.fromisoformat(expected))])

@@ -9,12 +9,13 @@ from peer.learning.export.formats import (
     read_number_formats,
     serialize_model,
 )
-from peer.tabular.encoding.encoders import add_conventions
-from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
+from peer.tabular.encoding.training_reading import inherit_reading
+from peer.tabular.loader import read_rows
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.worker.jobs import fit_local_model
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
+from tests.feature_arrays import read_manual_row
 
 NUMBERS = draft_task((Column("x", True),), Target("y", ()), "ridge")
 DATES = draft_task(
@@ -33,7 +34,8 @@ def encode(make_file):
     def encode_cells(task, training, new):
         rows = read_rows(task, make_file(format_table(training)), {})
         source = make_file(format_table(new), "new.csv")
-        return read_to_predict(task, source, add_conventions({}, rows.conventions))[0]
+        mapping, reading = inherit_reading({}, rows.conventions)
+        return read_rows(task, source, mapping, allow_missing=True, training=reading).X
 
     return encode_cells
 
@@ -70,7 +72,7 @@ def test_only_clear_dates_overrule_the_training_order(encode, others, day):
 def test_entered_number(make_file, value, expected):
     training = make_file(format_table([*WEIGHTS, "88", "1,5", "2,5", "3,5"]))
     conventions = read_rows(NUMBERS, training, {"x:88": "NA"}).conventions
-    X, _ = read_manual_row(NUMBERS, {"x": value}, mapping=add_conventions({}, conventions))
+    X, _ = read_manual_row(NUMBERS, {"x": value}, *inherit_reading({}, conventions))
     np.testing.assert_array_equal(X, [[expected]])
 
 

@@ -9,9 +9,10 @@ from typing import Any
 import numpy as np
 import pytest
 
-from peer.tabular.loader import read_rows, read_to_predict
+from peer.tabular.loader import read_rows
 from peer.tabular.profiling.column_types import make_date_columns, make_one_hot_columns
 from protocol.cards.tasks import Column
+from tests.feature_arrays import read_to_predict
 
 from .io.formats.test_workbooks import write_workbook
 

@@ -10,13 +10,14 @@ from peer.learning.errors import DataError
 from peer.learning.local_statistics import compute_statistics, converge_locally
 from peer.learning.models import fit
 from peer.learning.training.local_baseline import fit_local_baseline
-from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
+from peer.tabular.loader import read_rows
 from peer.worker.dataset_split import DatasetSplit
 from peer.worker.prediction import RowPredictor
 from peer.worker.served_answers import predict_last_row, predict_values
 from peer.worker.serving import ModelServer
 from protocol.cards.tasks import Column
 from protocol.model_registry import KINDS, MODELS
+from tests.feature_arrays import read_manual_row, read_to_predict
 
 TEXTS = (
     Column("ward: Surgery", False, source="ward", texts=("Surgery",)),

@@ -18,11 +18,11 @@ from peer.learning.fitted_models import Model
 from peer.learning.local_statistics import StateRefused, compute_statistics, secagg_layout, validate
 from peer.learning.models import fit, learner_of
 from peer.learning.secagg.lbfgs import local_loss_and_gradient
-from peer.tabular.loader import read_to_predict
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Settings, Target, Task, Thresholds
 from protocol.model_registry import TABLE_KINDS
 from protocol.secagg.masking import MAX_ROW_CONTRIBUTION
+from tests.feature_arrays import read_to_predict
 
 SECAGG_MODELS = [
     name for name, kind in TABLE_KINDS.items() if kind.is_summed and not kind.is_boosted

@@ -10,12 +10,13 @@ import chinwag
 from peer.learning.errors import DataError
 from peer.tabular.dates.date_columns import parse_dates
 from peer.tabular.dates.date_coverage import DateRange, DayCounts, format_day, parse_day
-from peer.tabular.encoding.encoders import add_conventions
-from peer.tabular.loader import PredictionInput, open_to_predict, read_rows, read_to_predict
+from peer.tabular.encoding.training_reading import inherit_reading
+from peer.tabular.loader import PredictionInput, open_to_predict, read_rows
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
 from peer.tabular.refused_rows import RefusedRows
 from peer.text.reading_doubt import list_doubts
+from tests.feature_arrays import read_to_predict
 
 
 def list_dates(start, periods, freq="D"):
@@ -170,7 +171,7 @@ def test_prediction_warns_of_dates_far_from_the_training_rows(make_task, make_fi
     task = make_task(columns=make_date_columns("time", ["season"], (), is_gappy=False))
     train = read_rows(task, make_file(format_table(list_dates("2026-03-01", 14))), {})
     _, table = read_to_predict(
-        task, make_file(format_table([day])), add_conventions({}, train.conventions)
+        task, make_file(format_table([day])), *inherit_reading({}, train.conventions)
     )
     assert (
         any(
@@ -185,9 +186,9 @@ def test_prediction_warns_of_dates_far_from_the_training_rows(make_task, make_fi
 def test_row_with_a_distant_date_is_doubtful(make_task, make_file, day, is_doubtful):
     task = make_task(columns=make_date_columns("time", ["season"], (), is_gappy=False))
     train = read_rows(task, make_file(format_table(list_dates("2026-03-01", 14))), {})
-    mapping = add_conventions({}, train.conventions)
+    mapping, training = inherit_reading({}, train.conventions)
     table = open_to_predict(task, make_file(format_table([day])), mapping)
-    reader = PredictionInput(task, table, mapping)
+    reader = PredictionInput(task, table, mapping, training=training)
     [(row, X)] = reader.encode_blocks()
     assert reader.mark_doubtful(row, X).tolist() == [is_doubtful]
 
@@ -242,10 +243,14 @@ def test_placeholder_in_a_new_row_gets_no_prediction_unless_it_is_mapped(make_ta
     source = make_file(format_table(["2031-05-06", "1900-01-01", "9999-12-31"]))
 
     def list_refused(entries):
-        mapping = add_conventions(entries, conventions)
+        mapping, training = inherit_reading(entries, conventions)
         refused = RefusedRows()
         table = open_to_predict(task, source, mapping)
-        list(PredictionInput(task, table, mapping, refused=refused).encode_blocks())
+        list(
+            PredictionInput(
+                task, table, mapping, refused=refused, training=training
+            ).encode_blocks()
+        )
         return sorted(refused.lines)
 
     assert list_refused({}) == [3, 4]

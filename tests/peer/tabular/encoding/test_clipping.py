@@ -8,9 +8,10 @@ import numpy as np
 import pytest
 
 from peer.learning.errors import DataError
-from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
+from peer.tabular.loader import read_rows
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Task, Thresholds
+from tests.feature_arrays import read_manual_row, read_to_predict
 
 TEMP = Column("temp", True, "°C", -20.0, 50.0)
 BORN = Column("born: years", True, source="born", part="years")

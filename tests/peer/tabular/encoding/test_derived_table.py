@@ -23,7 +23,7 @@ from peer.learning.errors import DataError
 from peer.learning.export.formats import load, serialize_model
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit
-from peer.tabular.loader import read_manual_row, read_rows, read_rows_and_table
+from peer.tabular.loader import read_rows, read_rows_and_table
 from peer.tabular.mapping.category_proposals import find_proposal
 from peer.tabular.mapping.column_mapping import ColumnMismatch
 from peer.tabular.new_task_request import propose_card
@@ -37,7 +37,7 @@ from protocol.cards.tasks import Task
 from protocol.studies.queries import ARITY, Comparison, Definition, Node
 from protocol.wire import decode
 from scenarios.scenario import expand_cells, parse, partition_dataset
-from tests.feature_arrays import read_features
+from tests.feature_arrays import read_features, read_manual_row
 
 DEFINE = ["death5 = died == 'yes' and months <= 60", "bmi = weight_kg / (height / 100)^2"]
 WHERE = ["months > 60 or died == 'yes'"]

@@ -7,10 +7,10 @@ import numpy as np
 import pytest
 
 from peer.learning.errors import DataError
-from peer.tabular.loader import read_rows, read_to_predict
+from peer.tabular.loader import read_rows
 from peer.tabular.profiling.column_types import make_date_columns, make_one_hot_columns
 from protocol.cards.tasks import Column
-from tests.feature_arrays import read_features
+from tests.feature_arrays import read_features, read_to_predict
 
 WARD = make_one_hot_columns("ward", ["Medicine", "Surgery", "ICU"], ())
 """One-hot columns for Surgery, ICU and other."""

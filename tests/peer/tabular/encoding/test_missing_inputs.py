@@ -2,7 +2,9 @@
 
 import pytest
 
-from peer.tabular.loader import PredictionInput, open_manual_row
+from peer.tabular.encoding.training_reading import NO_TRAINING
+from peer.tabular.entered_rows import open_entered_rows
+from peer.tabular.loader import PredictionInput
 from peer.tabular.refused_rows import RefusedRows
 from protocol.cards.tasks import Column
 
@@ -28,7 +30,8 @@ NOON = "2026-03-14 12:00"
 )
 def test_missing_inputs_are_found(make_task, columns, values, missing, has_inputs):
     task = make_task(columns)
-    reader = PredictionInput(task, open_manual_row(task, values, {}), {}, refused=RefusedRows())
+    [table] = open_entered_rows(task, [values], NO_TRAINING)
+    reader = PredictionInput(task, table, {}, refused=RefusedRows())
     [(row, _)] = reader.encode_blocks()
     assert reader.inputs.list_names(row) == [missing]
     assert reader.inputs.mark_rows_without_inputs(row).tolist() == [not has_inputs]

@@ -14,13 +14,13 @@ from peer.learning.models import fit
 from peer.learning.secagg.wide_range_sums import decode_wide, encode_wide
 from peer.tabular.encoding.winsorizing import find_largest_real
 from peer.tabular.loader import read_rows
-from peer.tabular.mapping.column_names import LEGACY_KEY
 from peer.worker.dataset_split import load_split
 from peer.worker.file_prediction import predict_table
 from peer.worker.jobs import fit_local_model
 from peer.worker.predictor import Predictor
 from protocol.cards.task_drafts import draft_private_task, draft_task
 from protocol.cards.tasks import Column, Target
+from tests.feature_arrays import mark_legacy
 
 N_ROWS = 600
 SPIKES = np.arange(40, N_ROWS, 47)
@@ -101,7 +101,7 @@ def test_appended_rows_never_clip_spikes_that_were_kept():
 
 
 def test_rows_that_an_earlier_release_shared_stay_clipped(make_file):
-    rows = read_rows(TASK, make_file(format_table(draw_heater())), {LEGACY_KEY: "yes"})
+    rows = read_rows(TASK, mark_legacy(make_file(format_table(draw_heater()))), {})
     assert rows.X[:, 0].max() <= 4.0
 
 

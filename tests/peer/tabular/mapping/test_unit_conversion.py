@@ -10,9 +10,10 @@ import numpy as np
 import pytest
 
 from peer.learning.errors import DataError
-from peer.tabular.loader import read_rows, read_to_predict
+from peer.tabular.loader import read_rows
 from peer.tabular.mapping.column_mapping import ColumnMismatch
 from protocol.cards.tasks import Column
+from tests.feature_arrays import read_to_predict
 
 TEMP = Column("temp", False, unit="°C")
 RPM = Column("rpm", False)

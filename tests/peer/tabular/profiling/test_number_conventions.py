@@ -7,15 +7,16 @@ import numpy as np
 import pytest
 
 from peer.learning.export.formats import load, serialize_model
-from peer.tabular.encoding.encoders import add_conventions
+from peer.tabular.encoding.training_reading import inherit_reading
 from peer.tabular.entered_rows import open_entered_rows
-from peer.tabular.loader import open_to_predict, read_manual_row, read_rows, read_to_predict
+from peer.tabular.loader import open_to_predict, read_rows
 from peer.tabular.refused_rows import RefusedRows
 from peer.text.user_messages import get_options
 from peer.worker.jobs import fit_local_model
 from peer.worker.predictor import PredictionRun, Predictor
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
+from tests.feature_arrays import read_manual_row, read_to_predict
 
 TASK = draft_task((Column("x", True),), Target("y", ()), "ridge")
 
@@ -127,7 +128,7 @@ def read_everywhere(make_file, model, conventions, cell):
     predictor = Predictor.build([model], conventions)
     source = make_file(format_table([cell]), "new.csv")
     tables = [open_to_predict(model.task, source, predictor.mapping)]
-    tables += open_entered_rows(model.task, [{"x": cell}], predictor.mapping)
+    tables += open_entered_rows(model.task, [{"x": cell}], predictor.training)
     readings = set()
     for table in tables:
         run = PredictionRun(predictor, RefusedRows())
@@ -185,11 +186,11 @@ def test_advised_mapping_chooses_the_other_reading(make_file, name, meaning, exp
     own = case.own(np.random.default_rng(0), 200).round(2)
     conventions = read_rows(TASK, make_file(format_table(own)), owner).conventions
     source = make_file(format_table([999]), "new.csv")
-    X, table = read_to_predict(TASK, source, add_conventions(owner, conventions, model))
+    X, table = read_to_predict(TASK, source, *inherit_reading(owner, conventions, model))
     np.testing.assert_array_equal(X, [[expected]])
     assert not table.notes
     # An entered row and a model file have only the conventions.
-    X, _ = read_manual_row(TASK, {"x": 999}, mapping=add_conventions({}, conventions, model))
+    X, _ = read_manual_row(TASK, {"x": 999}, *inherit_reading({}, conventions, model))
     np.testing.assert_array_equal(X, [[expected]])
 
 
@@ -219,7 +220,7 @@ def test_code_is_withheld_in_the_unit_of_the_file(make_file):
 def test_code_between_other_values_of_a_long_file_is_counted(make_file):
     model, conventions = train(make_file, CASES["the light site of two"], 200)
     source = make_file(format_table([*range(1001, 1400), 50, 51] * 4 + [999, 999]), "new.csv")
-    _, table = read_to_predict(TASK, source, add_conventions({}, conventions, model))
+    _, table = read_to_predict(TASK, source, *inherit_reading({}, conventions, model))
     [note] = table.notes
     assert "read as a number (2 cells)" in note
 
@@ -229,7 +230,7 @@ def test_ordinary_value_in_another_unit_draws_no_note(make_file):
     training = make_file("x,y\n" + "".join(f"{grams} g,1\n" for grams in range(503, 1500, 10)))
     unit = {"x: unit": "g"}
     rows = read_rows(task, training, unit)
-    mapping = add_conventions(unit, rows.conventions, fit_local_model(task, rows))
-    X, table = read_to_predict(task, make_file("x,y\n999 g,1\n", "new.csv"), mapping)
+    mapping, training = inherit_reading(unit, rows.conventions, fit_local_model(task, rows))
+    X, table = read_to_predict(task, make_file("x,y\n999 g,1\n", "new.csv"), mapping, training)
     assert X[0, 0] == pytest.approx(0.999)
     assert table.notes == ("x was converted from g to kg.",)

@@ -14,12 +14,12 @@ from hypothesis import strategies as st
 from peer.drafting.task_request import NewTask
 from peer.learning.errors import DataError
 from peer.tabular.loader import read_rows, read_rows_and_table
-from peer.tabular.mapping.column_names import LEGACY_KEY
 from peer.tabular.new_task_request import propose_card
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
 from peer.text.user_messages import get_options
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
+from tests.feature_arrays import mark_legacy
 
 N_ROWS = 60
 RANDOM = np.random.default_rng(0)
@@ -186,4 +186,4 @@ def test_few_cells_that_overrule_the_convention_are_named(make_file):
 
 def test_rows_that_an_earlier_release_shared_keep_their_reading(make_file):
     text = format_table(SAMPLES["three decimals"], 30, 0, "255")
-    assert np.median(read_first_column(make_file, text, {LEGACY_KEY: "yes"}).X) > 1000
+    assert np.median(read_first_column(lambda text: mark_legacy(make_file(text)), text).X) > 1000

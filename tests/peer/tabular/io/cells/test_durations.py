@@ -7,10 +7,11 @@ import pytest
 
 from peer.learning.errors import DataError
 from peer.tabular.io.cells.durations import parse_duration
-from peer.tabular.loader import read_rows, read_to_predict
+from peer.tabular.loader import read_rows
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
 from protocol.cards.tasks import Column
+from tests.feature_arrays import read_to_predict
 
 DAYS = "2026-02-01 07:02", "2026-02-02 18:30"
 """Timestamps for the column next to the durations."""

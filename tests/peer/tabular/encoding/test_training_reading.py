@@ -8,8 +8,8 @@ import pytest
 from chinwag.dataframe_encoding import FrameReader
 from peer.core.model_jobs import InputForm
 from peer.learning.export.formats import load, serialize_model
-from peer.tabular.encoding.encoders import add_conventions
-from peer.tabular.loader import read_manual_row, read_rows
+from peer.tabular.encoding.training_reading import inherit_reading
+from peer.tabular.loader import read_rows
 from peer.tabular.profiling.column_types import make_one_hot_columns
 from peer.worker import served_model
 from peer.worker.jobs import fit_local_model
@@ -17,6 +17,7 @@ from peer.worker.served_answers import predict_values
 from peer.worker.served_model import ServedModel, ServedTarget, read_metadata
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Target
+from tests.feature_arrays import read_manual_row
 
 GRADES = make_one_hot_columns("grade", ["plain", "good"], ())
 PRICES = {"plain": 60, "good": 100}
@@ -35,8 +36,8 @@ def train(make_file, n_rare, kind="ridge", **options):
 
 
 def predict(model, conventions, grade):
-    mapping = add_conventions({}, conventions, model)
-    X, notes = read_manual_row(model.task, {"grade": grade}, mapping=mapping)
+    mapping, training = inherit_reading({}, conventions, model)
+    X, notes = read_manual_row(model.task, {"grade": grade}, mapping, training)
     return model.predict(X)[0], notes
 
 
