@@ -26,6 +26,7 @@ from ..core.studies.coordinator import Studies
 from ..core.tasks.activity import ActivityKind
 from ..core.tasks.owner_decision import OwnerDecision
 from ..core.vertical.coordinator import VerticalCoordinator
+from ..core.vertical.stored_state import TableSettings
 from ..home.config import Home, TaskTable
 from ..home.dataset_mappings import (
     SavedMapping,
@@ -453,8 +454,8 @@ class DatasetCatalog:
         await self._submit(ExtensionCommand(Studies.name, "remap", arguments))
 
     async def _follow_answers(self, dataset: Dataset) -> None:
-        """Copy a dataset's changed answers into the mappings of its tasks and studies. This can be
-        repeated after an interruption.
+        """Copy a dataset's changed answers into the mappings of the work that reads it. This can
+        be repeated after an interruption.
         """
         changes = dataset.changed_answers
         node = self._get_node()
@@ -472,6 +473,12 @@ class DatasetCatalog:
             mapping = follow_answers(study.mapping, list_study_columns(log.card), changes)
             if find_by_source([dataset], study.source) and mapping != study.mapping:
                 await self._remap_study(study, mapping)
+        for vertical in node.extensions.get(VerticalCoordinator).list_tables():
+            columns = [WantedColumn(name, True) for name in vertical.numeric_columns]
+            mapping = follow_answers(vertical.map, columns, changes)
+            is_reader = find_by_source([dataset], vertical.original or vertical.source)
+            if is_reader and mapping != vertical.map:
+                await self._change_vertical_table(vertical, map=mapping)
         with self.registry.edit() as datasets:
             latest = find_by_reference(datasets, dataset.id)
             if latest is not None and latest.changed_answers[: len(changes)] == changes:
@@ -496,13 +503,14 @@ class DatasetCatalog:
         changed while the daemon was stopped.
         """
         current = self.registry.list_current()
-        sources = {}
         for table in self._get_node().extensions.get(VerticalCoordinator).list_tables():
             dataset = find_successor(current, table.original or table.source)
             if dataset is not None:
-                sources[table.source] = dataset.source
-        if sources:
-            await self._submit(ExtensionCommand(VERTICAL, "move", {"sources": sources}))
+                await self._change_vertical_table(table, source=dataset.source, original="")
+
+    async def _change_vertical_table(self, table: TableSettings, **changes: object) -> None:
+        arguments = {"old": table, "new": msgspec.structs.replace(table, **changes)}
+        await self._submit(ExtensionCommand(VERTICAL, "replace", arguments))
 
 
 def find_budget_aliases(datasets: Sequence[Dataset], budgets: PrivacyBudgets) -> dict[str, str]:

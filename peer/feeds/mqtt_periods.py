@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
 
-from ..learning.forecasting.error_codes import ERROR_CODES, RESTART_CODES, is_far_outside
+from ..learning.missing_value_codes import ERROR_CODES, RESTART_CODES, is_far_outside
 from ..tabular.series.reading_kinds import interpret_name
 from .mqtt_payloads import FAILURE_TEXT, Field
 

@@ -1,4 +1,7 @@
-"""The numbers that surveys and instruments write in place of a measurement."""
+"""The numbers that surveys and instruments write in place of a measurement.
+
+Feeds use this module too, so it does not import NumPy.
+"""
 
 from typing import Final
 
@@ -53,3 +56,33 @@ LOOSE_PROBE: Final = -127.0
 
 USUAL_DEVIATIONS: Final = 6.0
 """The distance from the pooled mean up to which a large code is an ordinary value."""
+
+RESTART_CODES: Final = (85.0, 185.0)
+"""The value of a restarting DS18B20 thermometer in °C and °F. For other quantities, these are
+ordinary numbers.
+"""
+
+ERROR_CODES: Final = (
+    *RESTART_CODES,
+    LOOSE_PROBE,
+    -196.6,
+    -999.0,
+    -9999.0,
+    -32768.0,
+    3276.7,
+    32767.0,
+    6553.5,
+    65535.0,
+    4294967295.0,
+)
+"""The numbers that a series loses if they are far outside its readings: these, the values of a
+disconnected DS18B20, and the usual codes of registers.
+"""
+
+
+def is_far_outside(code: float, low: float, high: float) -> bool:
+    """Return True if a possible code is too far from the range of the ordinary readings to be one
+    of them.
+    """
+    distance = max(low - code, code - high)
+    return distance > max(high - low, abs(code) / 4)

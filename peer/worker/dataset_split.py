@@ -150,9 +150,13 @@ def load_split(
     settings: ReadSettings,
     on_progress: ProgressCallback | None = None,
     observers: Sequence[TableObserver] = (),
+    *,
+    is_trial: bool = False,
 ) -> DatasetSplit:
     """Read a task's data file and split it into training and test rows. Raises DataError if the
     data or split options are unusable. The `observers` see the file, unless it is a forecast's.
+
+    A read that `is_trial` validates the owner's choice, so an unclear test file is a question.
     """
     if task.forecast is not None:
         return _split_readings(task, settings, on_progress)
@@ -236,10 +240,12 @@ def load_split(
     if test_source:
         unweighted = {key: name for key, name in mapping.items() if key != WEIGHT_KEY}
         test_mapping, training = inherit_reading(unweighted, rows.conventions)
-        # An empty reading lets the task go on if the test file's encoding is ambiguous.
+        if not is_trial:
+            # An empty reading lets the task go on if the test file's encoding is ambiguous.
+            test_source = str(attach_reading(Source.parse(test_source), Reading()))
         test = read_rows(
             task,
-            str(attach_reading(Source.parse(test_source), Reading())),
+            test_source,
             test_mapping,
             is_growing=is_growing,
             keep_outliers=True,

@@ -14,7 +14,7 @@ def check_rows(job: CheckRows, home: str) -> RowsChecked:
     """Return the notes on a task's rows. Raises DataError if an acceptance would refuse them."""
     check_tree_limits(job.task, job.tree_limits)
     source = restore_header(home, job.settings["source"])
-    split = load_split(job.task, {**job.settings, "source": source})
+    split = load_split(job.task, {**job.settings, "source": source}, is_trial=job.is_new_source)
     if job.is_new_source:
         check_skipped_labels(job.task, source, job.settings["map"], split.rows)
     return RowsChecked(list(split.notes), is_partly_labelled(split.rows))

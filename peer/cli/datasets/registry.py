@@ -169,8 +169,8 @@ def _announce_edit(out: CommandOutput, source: str, mapping: dict[str, str]) -> 
     if not work:
         return
     out.note(
-        f"{work} will follow this answer, unless its own mapping differs. A vertical task keeps its "
-        "answers about cells. If the answer changes rows that were shared, that counts as an edit."
+        f"{work} will follow this answer, unless its own mapping differs. If the answer "
+        "changes rows that were shared, that counts as an edit."
     )
     if out.is_terminal and control is not None:
         click.confirm("Go on?", default=True, abort=True, err=True)

@@ -4,7 +4,7 @@ and training (SPEC 15.2).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from hashlib import sha256
 from typing import Any, Final
 
@@ -177,7 +177,7 @@ class VerticalCoordinator(Extension):
             "approve": self._approve,
             "extend": self._extend,
             "leave": self._leave,
-            "move": self._move_tables,
+            "replace": self._replace_table,
             "predict": self._predict,
         }
         return handlers[command.verb](now, **command.arguments)
@@ -251,22 +251,17 @@ class VerticalCoordinator(Extension):
             task.report = {"is_erased": True}
         return self._save(task) + self._runs.start(task, CloseParty(erase), now)
 
-    def _move_tables(self, now: Seconds, sources: Mapping[str, str]) -> list[Action]:
-        """Point the offers and tasks that read a key of `sources` at the corresponding file. This
-        trains nothing and sends nothing.
+    def _replace_table(self, now: Seconds, old: TableSettings, new: TableSettings) -> list[Action]:
+        """Give the offers and tasks that read a table another file or mapping. This trains nothing
+        and sends nothing.
         """
         actions: list[Action] = []
         for peer, offer in list(self._local_offers.items()):
-            if offer.table.source in sources:
-                table = msgspec.structs.replace(
-                    offer.table, source=sources[offer.table.source], original=""
-                )
-                actions += self._offer(now, peer, LocalOffer(offer.message, table))
+            if offer.table == old:
+                actions += self._offer(now, peer, LocalOffer(offer.message, new))
         for task in list(self.tasks.values()):
-            if task.table.source in sources:
-                task.table = msgspec.structs.replace(
-                    task.table, source=sources[task.table.source], original=""
-                )
+            if task.table == old:
+                task.table = new
                 actions += self._save(task)
         return actions
 

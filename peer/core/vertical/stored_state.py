@@ -49,6 +49,11 @@ class TableSettings(Struct, frozen=True):
         """The names of all local columns that are read."""
         return [self.join_on, *self.columns, *filter(None, [self.target])]
 
+    @property
+    def numeric_columns(self) -> list[str]:
+        names = [name for name, kind in self.columns.items() if kind == "number"]
+        return names if self.target is None or self.classes else [*names, self.target]
+
 
 class LocalOffer(Struct, frozen=True):
     """An encoded message that offers this device's columns for vertical learning, with the settings

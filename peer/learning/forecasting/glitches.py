@@ -13,8 +13,8 @@ import numpy as np
 
 from protocol.cards.forecasts import DAY_S
 
+from ..missing_value_codes import ERROR_CODES, RESTART_CODES, is_far_outside
 from ..stats.sufficient_statistics import Floats
-from .error_codes import ERROR_CODES, RESTART_CODES, is_far_outside
 from .series import Integers, Mask
 
 HISTORY: Final = 512

@@ -22,6 +22,7 @@ from ...learning.errors import DataError
 from .source_spec import Source
 
 type Topic = Literal["files", "totals", "encoding"]
+type ColumnKind = Literal["number", "duration", "text"]
 
 ALL_ROWS: Final = "all rows"
 WHOLE_ROW: Final = "whole row"
@@ -40,6 +41,8 @@ class ColumnReading(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes
     ----------
+    kind
+        What the column held when it first had any value.
     unit
         The suffix of the numbers, or None if the column has never been numeric.
     is_thousands
@@ -51,22 +54,46 @@ class ColumnReading(msgspec.Struct, frozen=True, omit_defaults=True):
     waiting
         Those of them whose rows wait until the owner has said what they mean.
     words
-        The cells that are missing in a column of text, or None if it has never held text.
+        The words that are missing when the cells are read as categories.
     date_order
         The order of day, month and year, if the notation has several.
     is_order_proven
         True if some cells have ruled out the other orders.
     """
 
+    kind: ColumnKind | None = None
     unit: str | None = None
     is_thousands: dict[str, bool] = {}
     is_flag: dict[str, bool] = {}
     missing: tuple[float, ...] = ()
     measured: tuple[float, ...] = ()
     waiting: tuple[float, ...] = ()
-    words: tuple[str, ...] | None = None
+    words: tuple[str, ...] = ()
     date_order: int | None = None
     is_order_proven: bool = False
+
+
+class Layout(msgspec.Struct, frozen=True):
+    """The delimiter and the header of a single file.
+
+    The header may be a person's row, so it is not stored. It is found again in the file's first
+    `size_bytes`, for as long as their sample has the same checksum.
+
+    Attributes
+    ----------
+    n_above
+        The number of records before the data.
+    """
+
+    separator: str
+    n_above: int
+    header_checksum: int
+    size_bytes: int
+    sample_checksum: int
+
+    def has_same_table(self, other: Layout) -> bool:
+        """Return True if both layouts yield the same columns, from the same line on."""
+        return msgspec.structs.astuple(self)[:3] == msgspec.structs.astuple(other)[:3]
 
 
 class Reading(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -97,6 +124,7 @@ class Reading(msgspec.Struct, frozen=True, omit_defaults=True):
         keep their values, because a change would need an approval.
     """
 
+    layout: Layout | None = None
     columns: dict[str, ColumnReading] = {}
     answers: dict[str, str] = {}
     files: tuple[str, ...] = ()

@@ -23,6 +23,7 @@ from .delimited.non_data_row_filter import IrregularLines
 from .delimited.tokenizer import Block, Dialect, iter_blocks
 from .formats.sklearn_datasets import iter_rows
 from .growing_file_reader import ProgressCallback
+from .reading import Layout
 from .source_spec import TOO_FEW_ROWS, Source
 
 BLOCK_ROWS: Final = 1024
@@ -86,6 +87,7 @@ class Table:
     encoding_question: ReadingDoubt | None = None
     """The open question about the encoding of a single file."""
 
+    layout: Layout | None = None
     folder: FolderReading | None = None
 
     waiting_codes: Mapping[int, Sequence[float]] = field(default_factory=dict)

@@ -33,7 +33,7 @@ from ..io.cells.number_formats import (
     ParsedNumber,
     parse_formatted_number,
 )
-from ..io.reading import ColumnReading
+from ..io.reading import ColumnKind, ColumnReading
 from .column_types import IDENTIFIER_NAME
 from .missing_codes import MissingCodeDetector
 from .number_conventions import list_missing_codes, list_unusual_codes
@@ -477,6 +477,8 @@ class FormatDetector:
         """True if nearly all non-missing cells are numbers with the same unit."""
         if self.is_declared_number:
             return True
+        if self.stored.kind == "duration":
+            return False
         if self.is_new and self.units.total() > self.durations.count:
             return BOOLEANS.keys().isdisjoint(map(str.lower, self.distinct_words))
         if (
@@ -498,10 +500,21 @@ class FormatDetector:
         """True if nearly all non-missing cells are durations or times of day."""
         if self.is_new:
             return self.durations.count > self.units.total()
+        if self.stored.kind == "number":
+            return False
         others = self.invalid.count + self.units.total()
         return self.durations.count > 0 and others <= MAX_INVALID_FRACTION * (
             others + self.durations.count
         )
+
+    @property
+    def kind(self) -> ColumnKind | None:
+        """The kind of these cells, or None if all are missing."""
+        if self.is_duration:
+            return "duration"
+        if not self.is_number:
+            return "text"
+        return "number" if self.units.total() else None
 
     def _merge_values(self, file: FileConventions) -> MissingCodeDetector:
         """Return the range and the codes of all numbers, including those such as 1.476."""
@@ -580,12 +593,10 @@ class FormatDetector:
 
         If `are_rows_new`, no work has read such cells yet, so those in question wait.
         """
-        stored = self.stored
-        if self.is_duration:
-            return stored
-        if not self.is_number:
-            return msgspec.structs.replace(stored, words=tuple(sorted(self._list_words(file))))
-        if not self.units.total():
+        kind = self.stored.kind or self.kind
+        words = tuple(sorted(self._list_words(file)))
+        stored = msgspec.structs.replace(self.stored, kind=kind, words=words)
+        if self.kind != "number":
             return stored
         missing, _ = self.classify_codes(file)
         present = {*self._merge_values(file).codes, *(+self.stored_counts)}
@@ -613,6 +624,9 @@ class FormatDetector:
     def drop_misfits(self, file: FileConventions) -> None:
         """Forget the stored entries that these cells contradict, because the file was replaced."""
         stored = self.stored
+        self.stored = msgspec.structs.replace(stored, kind=None, words=())
+        if self.kind not in (None, stored.kind):
+            stored = self.stored
         marks = {}
         for mark, is_thousands in stored.is_thousands.items():
             inferred = self._infer_separator(mark, file)
@@ -639,8 +653,14 @@ class FormatDetector:
         return code in self._judge_codes(self._merge_values(file), file)[0]
 
     def _list_words(self, file: FileConventions) -> set[str]:
-        """Return the cells that are missing in a column of text."""
-        return file.words if self.stored.words is None else set(self.stored.words)
+        """Return the words that are missing when the cells are read as categories.
+
+        A column of text may have held any word as a category, so its list is never extended.
+        """
+        kind = self.stored.kind or self.kind
+        if kind == "number":
+            return self.missing_words.union(self.stored.words)
+        return file.words if self.stored.kind is None and kind == "text" else set(self.stored.words)
 
     def _find_declared_codes(self) -> set[float]:
         """Return the numbers that the user declared to mean "missing" in this column.
@@ -672,7 +692,8 @@ class FormatDetector:
                 notes=found,
             )
         if not self.is_number:
-            words = frozenset((self._list_words(file) - self.kept_words) | declared)
+            inferred = self._list_words(file) | {f"{code:.12g}" for code in self.stored.missing}
+            words = frozenset((inferred - self.kept_words) | declared)
             return ColumnFormat(
                 self.has_semicolons,
                 sentinels=frozenset(self.stored.missing).difference(self.overrides.values()),
@@ -722,8 +743,11 @@ class FormatDetector:
             sentinels |= set(self.training.codes).difference(self.overrides.values())
         inferred = {
             *(self.missing_words if self.units else ()),
+            *self.stored.words,
             *(f"{code:.12g}" for code in codes),
         }
+        if self.stored.kind == "text":
+            inferred = set(self.stored.words)
         is_code = (self.is_code or self.has_code_suffix) and not self.decimals
         is_code = is_code or self.has_dotted_codes
         words = frozenset((inferred - self.kept_words) | declared)

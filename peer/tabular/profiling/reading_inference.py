@@ -77,7 +77,8 @@ def extend_reading(
     for detector, date_detector in zip(detectors, dates, strict=True):
         column = detector.extend_reading(conventions, are_rows_new=bool(ends))
         columns[detector.name] = _add_date_order(column, date_detector, is_replaced=is_replaced)
-    reading = replace(earlier, columns=columns, former=_list_former_topics(table, earlier))
+    former = _list_former_topics(table, earlier)
+    reading = replace(earlier, layout=table.layout, columns=columns, former=former)
     causes = [
         get_cause(note) for note in table.notes if list_doubts([note]) and not get_options(note)
     ]

@@ -420,7 +420,7 @@ class VerticalApi:
                 "leave out --probabilities",
                 Exit.USAGE,
             )
-        numeric = [name for name in _list_numeric_columns(task.table) if name != task.table.target]
+        numeric = [name for name in task.table.numeric_columns if name != task.table.target]
         for name in set(body.keep_outliers).difference(numeric):
             sentence = f"This device has no numeric input {name!r} in {task.card.name}."
             remedy = f"name one of {', '.join(numeric)}" if numeric else None
@@ -514,7 +514,7 @@ class VerticalApi:
                     # If a dataset used to read this file, the table would otherwise follow that
                     # dataset to its new one.
                     await self._daemon.datasets.register([table.source])
-                columns = [WantedColumn(name, True) for name in _list_numeric_columns(table)]
+                columns = [WantedColumn(name, True) for name in table.numeric_columns]
                 source = table.original or table.source
                 self._daemon.datasets.remember_mapping(source, answers, columns)
             yield table
@@ -637,18 +637,13 @@ class VerticalApi:
         return self._coordinator.describe(task)
 
 
-def _list_numeric_columns(table: TableSettings) -> list[str]:
-    names = [name for name, kind in table.columns.items() if kind == "number"]
-    return names if table.target is None or table.classes else [*names, table.target]
-
-
 def _require_settled(
     table: TableSettings, notes: Sequence[str], given: Mapping[str, str], command: Sequence[str]
 ) -> None:
     """Raise ControlError if a `given` mapping entry does not apply, or if the notes on a table
     carry a doubt. `command` holds the words of the command that takes the answers.
     """
-    names = _list_numeric_columns(table)
+    names = table.numeric_columns
     for key, meaning in given.items():
         is_kept = key.endswith(OUTLIERS_KEY_SUFFIX) and meaning == KEEP
         if split_key(key, names)[1] is None or not (is_kept or is_number_or_missing(meaning)):

@@ -373,6 +373,12 @@ def test_vertical_task_is_offered_created_and_accepted_only_with_answers(sites):
     kept = float(sites.run(0, *command, "chol")["prediction"])
     assert kept == pytest.approx(1500 + frame.ldl[1] + frame.hdl[1], rel=0.05)
 
+    # The running task follows a later answer about its dataset.
+    sites.run(0, "data", "add", own, "--map", "chol:1500=NA")
+    assert task.predict(rows)["prediction"][1] == pytest.approx(
+        460 + frame.ldl[1] + frame.hdl[1] - frame.ldl.replace(0, np.nan).mean(), abs=30
+    )
+
 
 def test_vertical_offer_in_python_takes_the_answer_and_the_stored_encoding(sites):
     _, path, frame = save_vertical_tables(sites, "w")

@@ -335,3 +335,58 @@ def test_work_follows_an_answer_unless_it_overrides_it(own, old, new, followed):
     changes = [AnswerChange("T", "999", old, new), AnswerChange("other", "999", "", "5")]
     result = follow_answers(mapping, [WantedColumn("temp", True)], changes)
     assert result == {"temp": "T"} | ({} if followed is None else {"temp:999": followed})
+
+
+def read_categories(device):
+    """Return the category of each row of `x`, with "" where it is missing."""
+    column = RequestedColumn("x", "category")
+    request = ColumnRequest("task", "t", (column,), MapCommand.for_task("t"))
+    mapped = map_table(request, read_table(restore_header(device.home, str(device.path))), {})
+    meanings = mapped.list_meanings(column)
+    cells = [cell for block in mapped.table.blocks() for cell in mapped.get_cells(block, "x")]
+    return [meanings.get(cell, cell) for cell in cells]
+
+
+@pytest.mark.parametrize(
+    ("first", "appended", "last"),
+    [
+        ([*make_temperatures(30), "-999", "UNK"], [f"ward {k}{k}x" for k in range(60)], ""),
+        (["A", "B", "-999", "UNK"], make_temperatures(200), "UNK"),
+    ],
+    ids=["numbers", "text"],
+)
+def test_earlier_categories_stay_when_a_column_changes_its_kind(device, first, appended, last):
+    device.append(first)
+    device.use()
+    before = read_categories(device)
+    assert before[-1] == last
+    device.append(appended)
+    assert read_categories(device)[: len(first)] == before
+
+
+@pytest.mark.parametrize(
+    ("first", "appended"), [(["90"], ["1:30:00"] * 40), (["1:30:00"], make_temperatures(40))]
+)
+def test_appended_cells_of_another_kind_blank_no_earlier_value(device, first, appended):
+    device.append(first)
+    device.use()
+    before, _ = device.read()
+    device.append(appended)
+    table = read_table(restore_header(device.home, str(device.path)))
+    request = ColumnRequest("task", "t", (RequestedColumn("x", "number"),), MapCommand(("",)))
+    mapped = map_table(request, table, {})
+    values, invalid = mapped.parse_numbers(next(mapped.table.blocks()), "x")
+    assert invalid, "the loader must refuse the file, so that the task keeps its last rows"
+    assert 0 in invalid or str(values[0]) == before[0][1]
+
+
+def test_appended_lines_move_no_header_but_a_new_file_does(device):
+    device.path.write_text("n,x\n1,2\n3,4\n")
+    device.use()
+    other = "a;b;c\n" + "".join(f"{k};{k + 1};{k % 3}\n" for k in range(40))
+    with device.path.open("a") as file:
+        file.write(other)
+    assert read_table(device.path).names == ("a", "b", "c")
+    assert read_table(restore_header(device.home, str(device.path))).names == ("n", "x")
+    device.path.write_text(other)
+    assert read_table(restore_header(device.home, str(device.path))).names == ("a", "b", "c")

@@ -67,6 +67,11 @@ def mask_digits(cell: str) -> str:
     return cell.translate(DIGITS_TO_ONES)
 
 
+def mask_row(cells: Sequence[str]) -> str:
+    """Return a key that is equal for rows which differ only in their digits, and so in no kind."""
+    return mask_digits("\0".join(cells))
+
+
 def classify_cell(cell: str) -> CellKind:
     """Classify a whitespace-stripped cell as missing, text, a number, a number with a unit, or a
     date or time.

@@ -27,6 +27,7 @@ from ..cells.cell_type_detection import (
     count_filled,
     fits_kinds,
     get_first_filled,
+    mask_row,
     starts_with_label,
 )
 from ..cells.fast_numbers import mark_empty_cells
@@ -200,7 +201,11 @@ class RowPattern:
 
         `above` holds the lines that precede the data.
         """
-        widths = [len(cells) for cells in rows if len(cells) > 1 and compare_kinds(cells, kinds)[0]]
+        shapes = list(map(mask_row, rows))
+        examples = dict(zip(shapes, rows, strict=True))
+        has_values = {shape: compare_kinds(cells, kinds)[0] for shape, cells in examples.items()}
+        valued = [cells for shape, cells in zip(shapes, rows, strict=True) if has_values[shape]]
+        widths = [len(cells) for cells in valued if len(cells) > 1]
         n_short = sum(width < len(names) for width in widths)
         is_regular = n_short <= MAX_DAMAGED_LINES and len(
             widths
@@ -214,11 +219,11 @@ class RowPattern:
         short_widths = frozenset(
             width for width, count in Counter(widths[:-1]).items() if count > 1 and not is_regular
         )
-        has_totals = _has_total_column([cells for cells in rows if compare_kinds(cells, kinds)[0]])
+        has_totals = _has_total_column(valued)
         has_groups = has_totals or any(
             _is_labelled_summary(cells, kinds)
             or (count_filled(cells) == 1 and starts_with_label(cells, kinds))
-            for cells in rows
+            for cells in examples.values()
         )
         is_underlined = any(
             "---" in line and not line.strip("-+ ") for line in map(" ".join, above[-1:])

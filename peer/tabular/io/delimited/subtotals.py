@@ -52,6 +52,9 @@ class Subtotals(NamedTuple):
 
 def mentions_total(text: str) -> bool:
     """Return True if a chunk of text may hold the label of a subtotal."""
+    if text.isascii():
+        # Without its numbers, a clean table has little text left to search.
+        text = text.encode().translate(None, b"0123456789.,;-").decode()
     lowered = text.lower()
     return any(stem in lowered for stem in TOTAL_STEMS)
 

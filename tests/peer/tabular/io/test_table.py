@@ -301,7 +301,7 @@ def test_layout_is_detected_again_only_after_a_change(
     path.write_text("left,right\n1,2\n3,4\n")
     assert read_table(str(path)).names == ("left", "right")
     with monkeypatch.context() as patch:
-        patch.delattr("peer.tabular.io.table._find_layout")
+        patch.delattr("peer.tabular.io.delimited.layout_detection._find_layout")
         assert rows(str(path)) == [("1", "2"), ("3", "4")]
     assert read_table(f"{path}#header=a,b").names == ("a", "b")
     path.write_text("west;east2\n1;2\n3;4\n")
