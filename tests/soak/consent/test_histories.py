@@ -15,9 +15,9 @@ from peer.daemon.work_history import WorkHistory
 from peer.home import datasets
 from peer.home.work_records import WorkRecord
 from peer.operations.acceptance import data_choice, planning
+from peer.operations.acceptance.vertical import VerticalOperations
 from peer.operations.standing.requests import StudyRequest, TaskRequest
 from peer.schemas import grant_schemas
-from peer.web.routes.vertical import VerticalApi
 from peer.worker import studies
 
 from .histories import play_history
@@ -90,7 +90,7 @@ def write_back_stale_settings(monkeypatch):
 
 
 def let_vertical_tasks_read_withheld_columns(monkeypatch):
-    monkeypatch.setattr(VerticalApi, "_require_shared", lambda *arguments: None)
+    monkeypatch.setattr(VerticalOperations, "_require_shared", lambda *arguments: None)
 
 
 def trust_restored_consent(monkeypatch):
