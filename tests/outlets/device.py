@@ -175,8 +175,8 @@ def run_device(folder):
         yield device
 
 
-def _issue_identity(founder):
-    key = key_from_seed(b"q" * 32)
+def _issue_identity(founder, seed=b"q"):
+    key = key_from_seed(seed * 32)
     leaf = issue_leaf(founder.authority_key, founder.authority, key.public_key(), time.time())
     return Identity(key, founder.root, founder.authority, leaf)
 

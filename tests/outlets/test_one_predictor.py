@@ -34,6 +34,10 @@ KINDS = {
     "ridge": "--target power --drop state",
     "linear-sgd": "--target power --drop state --privacy open",
 }
+TREES = {
+    "boosted-classifier": "--target state --drop power",
+    "boosted-regressor": "--target power --drop state",
+}
 ODD_CELLS = {
     "gas": ["40000", "-5000", "999", "99999", "-999", "", "6O", "<1"],
     "temp": ["45", "5000", "-127", "-9999", "", "NA"],
@@ -87,7 +91,7 @@ def device(tmp_path_factory):
 
 
 def create_task(device, name, kind):
-    options = ["--data", device.table, "--model", kind, "--yes", *KINDS[kind].split()]
+    options = ["--data", device.table, "--model", kind, "--yes", *(KINDS | TREES)[kind].split()]
     device.type_in("task", "new", name, *options)
     until(lambda: device.run("predict", device.table, "--task", name).code == 0)
 
@@ -130,6 +134,10 @@ def predict_in_python(model, frame):
 def test_every_interface_gives_the_same_values_and_verdicts(device, kind, tmp_path, monkeypatch):
     create_task(device, kind, kind)
     device.type_in("model", "use", kind, "auto" if kind in ("lda", "ridge") else "local")
+    compare_interfaces(device, kind, tmp_path, monkeypatch)
+
+
+def compare_interfaces(device, kind, tmp_path, monkeypatch):
     device.type_in("publish", kind, "--topic", kind, "--listen")
     token = json.loads(device.type_in("--json", "model", "token", kind).out)["token"]
     new = draw_new_rows()
@@ -186,14 +194,58 @@ def test_every_interface_gives_the_same_values_and_verdicts(device, kind, tmp_pa
 
     by_cell = dict(zip(((row["gas"], row["temp"]) for row in rows), singles, strict=True))
     [growing] = [each for (gas, _), each in list(by_cell.items())[:13] if gas == "40000"]
-    assert growing["now"]["answer"] == ("alarm" if "--target state" in KINDS[kind] else None)
+    assert growing["now"]["answer"] == (
+        "alarm" if "--target state" in (KINDS | TREES)[kind] else None
+    )
     assert None not in expected[:5]
     assert any(each["is_distant"] for each in singles)
     assert all(each["refusal"] for (gas, _), each in by_cell.items() if gas in ("99999", "6O"))
 
 
+def test_every_interface_gives_the_same_columns_of_a_transformer(device, tmp_path):
+    options = ["--data", device.table, "--model", "pca", "--drop=state", "--drop=power", "--yes"]
+    device.type_in("task", "new", "pca", *options)
+    until(lambda: device.run("predict", device.table, "--task", "pca").code == 0)
+    token = json.loads(device.type_in("--json", "model", "token", "pca").out)["token"]
+    new = draw_new_rows()[INPUTS]
+    rows = new.to_dict("records")
+    path = tmp_path / "new.csv"
+    new.to_csv(path, index=False)
+    exported = tmp_path / "model.npz"
+    device.type_in("model", "export", "pca", "-o", exported)
+
+    def read_columns(text):
+        table = pd.read_csv(io.StringIO(text), skip_blank_lines=False)
+        return table.drop(columns=INPUTS).to_numpy(float)
+
+    def collect(answers):
+        return pd.DataFrame([each["now"]["made"] or {} for each in answers]).to_numpy(float)
+
+    # A line without any cell is left out of a file's output.
+    rows = rows[:-1]
+    expected = collect(device.control.post("/predict/pca", {"values": row}) for row in rows)
+    is_answered = ~np.isnan(expected).all(axis=1)
+    assert is_answered[:5].all()
+    assert not is_answered.all()
+    found = {
+        "list": collect(device.control.post("/predict/pca", {"rows": rows})["rows"]),
+        "file": read_columns(device.run("predict", path, "--task", "pca").out),
+        "model file": read_columns(device.run("predict", path, "--model", exported).out),
+        "upload": read_columns(post(device, token, "pca/file?name=new.csv", path.read_bytes())),
+    }
+    for interface, columns in found.items():
+        np.testing.assert_allclose(columns, expected, atol=1e-6, err_msg=interface)
+    with warnings.catch_warnings(action="ignore"):
+        model = chinwag.load_model(exported)
+        with pytest.raises(ValueError, match="No prediction") as raised:
+            model.transform(new[:-1])
+        assert raised.value.rows == np.flatnonzero(~is_answered).tolist()
+        transformed = model.transform(new[:-1][is_answered])
+    np.testing.assert_allclose(transformed, expected[is_answered], atol=1e-6)
+
+
 def test_local_model_is_no_substitute_once_the_network_has_another_device(device, tmp_path):
-    """This must stay the last test, because it adds that device."""
+    """The tests of a lone device must come first, because this adds another."""
     create_task(device, "waiting", "lda")
     device.type_in("publish", "waiting", "--topic", "waiting", "--listen")
     token = json.loads(device.type_in("--json", "model", "token", "waiting").out)["token"]
@@ -219,3 +271,37 @@ def test_local_model_is_no_substitute_once_the_network_has_another_device(device
         assert json.loads(post(device, token, "waiting", body))["variant"] == "local"
     finally:
         partner.stop()
+
+
+@pytest.fixture(scope="module")
+def partners(device, tmp_path_factory):
+    """Two further devices, because trees need secure aggregation."""
+    folder = tmp_path_factory.mktemp("partners")
+    addresses = device.control.get("/status")["addresses"]
+    partners = []
+    with ExitStack() as stack:
+        for seed, name in enumerate(("nas", "desk"), 3):
+            identity = _issue_identity(device.founder, bytes([seed]))
+            partner = Device(folder / name, identity, addresses)
+            partner.table = folder / f"{name}.csv"
+            draw_rows(200, seed).to_csv(partner.table, index=False)
+            partner.start()
+            stack.callback(partner.stop)
+            addresses = [*addresses, *partner.control.get("/status")["addresses"]]
+            partners.append(partner)
+        until(lambda: all("desk" in each.run("peers").out for each in (device, partners[0])))
+        yield partners
+
+
+@pytest.mark.full_run
+@pytest.mark.parametrize("kind", TREES)
+def test_every_interface_gives_the_same_values_of_trees(
+    device, partners, kind, tmp_path, monkeypatch
+):
+    create_task(device, kind, kind)
+    for partner in partners:
+        until(lambda partner=partner: kind in partner.run("task", "list").out)
+        partner.type_in("task", "accept", kind, "--data", partner.table, "--yes")
+    device.type_in("task", "wait", kind)
+    device.type_in("model", "use", kind, "local")
+    compare_interfaces(device, kind, tmp_path, monkeypatch)
