@@ -57,7 +57,7 @@ from ..core.vertical.jobs import VerticalJob
 from ..tabular.io.source_spec import stat_source
 from ..text.errors import Exit
 from ..worker.free_memory import release_free_memory
-from ..worker.requests import EarlierRead, OpenRows, RenewModel
+from ..worker.requests import EarlierRead, OpenRows, needs_opened_rows
 from .device_warnings import explain_internal_error
 from .startup import permanent_imports
 from .trainer_pipe import LENGTHS, JobHeader, PipeError, ReadProgress, pack, parse_lengths, unpack
@@ -164,14 +164,6 @@ def _find_first_limit_s(job: Job[JobResult]) -> float | None:
         return None
     stamp = stat_source(query.source) if query.source else None
     return PREDICTION_LIMIT_S + (stamp[1] if stamp else 0) / SLOWEST_READ_BYTES_PER_S
-
-
-def _needs_opened_rows(job: Job[JobResult]) -> bool:
-    if isinstance(job, UseModel):
-        return not job.is_stored
-    if isinstance(job, RenewModel):
-        return job.settings is None
-    return not isinstance(job, OpenRows)
 
 
 # Daemon side
@@ -366,7 +358,7 @@ class Trainer:
         """Run a job, first reopening the task's data if the worker has restarted."""
         task = request.task
         job = request.job
-        if _needs_opened_rows(job) and task in self._opens and task not in self._loaded_tasks:
+        if needs_opened_rows(job) and task in self._opens and task not in self._loaded_tasks:
             reopened = await self._reopen(task)
             if isinstance(reopened, JobFailed):
                 return request.answer(msgspec.structs.replace(reopened, is_file_unusable=True))
@@ -499,12 +491,14 @@ def serve_jobs(source: BinaryIO, sink: BinaryIO, home: str | None = None) -> Non
     """Read jobs from `source` and write responses to `sink` until end of input."""
     from ..tabular.io.growing_file_reader import throttle_progress
     from ..worker.jobs import JobRunner
+    from .kept_results import RecallingRunner
 
     def report_progress(fraction: float) -> None:
         sink.write(pack(ReadProgress(fraction), {}))
         sink.flush()
 
-    runner = JobRunner(home, throttle_progress(report_progress))
+    on_progress = throttle_progress(report_progress)
+    runner = JobRunner(None, on_progress) if home is None else RecallingRunner(home, on_progress)
     while len(prefix := source.read(LENGTHS.size)) == LENGTHS.size:
         head, body = parse_lengths(prefix)
         pieces = source.read(head), source.read(body)

@@ -111,7 +111,7 @@ ENTRIES: Final = (
     # Entries that belong to this installation or to a running process
     HomeEntry(
         "served",
-        "the served and the local models and the hashes of an ended task's rows, which can reveal rows",
+        "the served and the local models, the statistics of a large table's last read, and the hashes of an ended task's rows, which can reveal rows",
         is_moved=False,
     ),
     HomeEntry("rows.json", "a cached profile of the data file", is_moved=False),

@@ -214,6 +214,13 @@ class SnapshotStore:
         ]
         return data, view.id
 
+    def resume[T](
+        self, scope: bytes, settings: ReadSettings, read: Reader[T], view_id: str
+    ) -> None:
+        """Record that `open` would return a stored view, without reading its rows."""
+        self._readers[scope] = {**settings, "is_legacy": False}, partial(_read_by_rules, read)
+        self.opened[scope] = [view_id]
+
     def load(self, view_id: str) -> Any:
         """Reload the rows recorded under `view_id` from the stored dataset copy. Raises DataError
         if it is missing or has changed.

@@ -14,7 +14,7 @@ from msgspec import Struct, field
 from protocol.tensors import Arrays
 
 from ..core.jobs import Job, JobDone, JobResult, RowsOpened
-from ..core.model_jobs import ModelQuery
+from ..core.model_jobs import ModelQuery, UseModel
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
@@ -318,3 +318,12 @@ class ModelReviewed(JobResult, frozen=True):
 
 class ReviewModel(ModelQuery[ModelReviewed], frozen=True):
     """List the held-out rows that the served model misclassifies."""
+
+
+def needs_opened_rows(job: Job[JobResult]) -> bool:
+    """Return True if a task's rows must have been read before a job can run."""
+    if isinstance(job, UseModel):
+        return not job.is_stored
+    if isinstance(job, RenewModel):
+        return job.settings is None
+    return not isinstance(job, OpenRows)

@@ -130,6 +130,21 @@ def open_split(
     return split, view
 
 
+def resume_view(
+    store: SnapshotStore, task_id: bytes, task: Task, settings: ReadSettings, view: str
+) -> bool:
+    """Put a store into the state in which `open_split` with this result leaves it, but read
+    nothing. Return False if that is not possible.
+    """
+    if view not in store.views or store.views[view].snapshot not in store.copies:
+        return False
+    if store.is_unsplit(task_id) or task.forecast is not None:
+        return False
+    settings = {**settings, "keep_outliers": False}
+    store.resume(task_id, settings, partial(read_hashed_split, task), view)
+    return True
+
+
 def read_hashed_split(
     task: Task, settings: ReadSettings, on_progress: ProgressCallback | None = None
 ) -> tuple[DatasetSplit, Cells]:
