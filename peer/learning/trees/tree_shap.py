@@ -39,7 +39,8 @@ class TreeShap:
         """Return each feature's contribution to the sum of the outputs with these `weights`."""
         children = self._forest.choose_children(row)[self._paths[:, 1:]]
         is_padding = self._paths[:, :-1] == self._paths[:, 1:]
-        present = self._merge_splits((children == self._paths[:, :-1]) | is_padding)
+        is_taken = (children == self._paths[:, :-1]) | is_padding
+        present = self._merge_splits(is_taken.astype(np.float64))
         points, widths = np.polynomial.legendre.leggauss(self._paths.shape[1] // 2 + 1)
         factors = self._absent + (present - self._absent) * (points[:, None, None] + 1.0) / 2.0
         others = factors.prod(axis=2, keepdims=True) / np.where(factors, factors, 1.0)
@@ -51,4 +52,5 @@ class TreeShap:
         """Multiply a path's factors of one feature into the first of them, leaving ones behind."""
         is_same = self._features[:, :, None] == self._features[:, None, :]
         is_first = is_same.argmax(axis=2) == np.arange(factors.shape[1])
-        return np.where(is_first, np.where(is_same, factors[:, None], 1.0).prod(axis=2), 1.0)
+        products: Floats = np.where(is_same, factors[:, None], 1.0).prod(axis=2)
+        return np.where(is_first, products, 1.0)
