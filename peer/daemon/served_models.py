@@ -83,6 +83,10 @@ class _TaskState:
         self.lock = asyncio.Lock()
         self.read: _Read | None = None
         self.next_renewal = -math.inf
+        self.is_costly = False
+        """Whether the last renewal has earned the longest pause."""
+        self.grown_at: float | None = None
+        """The time since which the stored model has lacked only appended rows."""
         self.has_failed = False
         self.is_interim = False
         self.is_final = False
@@ -103,7 +107,7 @@ class ServedModels:
     """Keeps each task's stored model up to date.
 
     `get_inputs` returns None for a task that has no model to store. `is_trainer_taken` says whether
-    a renewal for a task would wait for the work of another.
+    a renewal for a task would wait for the work of another, or for a joint training.
     """
 
     def __init__(
@@ -239,6 +243,11 @@ class ServedModels:
             return False
         if state.is_interim and not inputs.is_training:
             return True
+        if growth_bytes > 0 and state.is_costly and index.basis.model == job.basis.model:
+            # The update that these rows cause would replace the renewed model at once.
+            state.grown_at = state.grown_at or self._clock()
+            if not is_asked and self._clock() < state.grown_at + MIN_PAUSE_S:
+                return False
         is_outcome = inputs.final_round not in (None, state.final_round)
         is_urgent = inputs.is_media or growth_bytes < 0 or inputs.run != state.run or is_outcome
         is_passing = inputs.is_training and not is_asked and index.basis.rows == job.basis.rows
@@ -250,6 +259,8 @@ class ServedModels:
         pause_s = MAX_PAUSE_S
         if isinstance(result, ModelRenewed) and not state.has_failed:
             pause_s = min(max(PAUSE_PER_CPU_SECOND * result.cpu_s, MIN_PAUSE_S), MAX_PAUSE_S)
+        state.is_costly = pause_s == MAX_PAUSE_S
+        state.grown_at = None
         now = self._clock()
         start = min(max(state.next_renewal, now - BURST_S), now)
         state.next_renewal = start + pause_s

@@ -209,15 +209,17 @@ class Trainer:
         """The arrays of those reads that have a view. They spare fitting the local model again."""
         self._loaded_tasks: set[TaskId] = set()
         self._is_closed = False
-        self._pending: list[TaskId] = []
-        """The task of each job that is running or waiting, other than queries of stored models."""
+        self._pending: list[tuple[TaskId, bool]] = []
+        """The task of each job that is running or waiting, other than queries of stored models,
+        and whether the job is a step of a joint training.
+        """
         self._create_spare = partial(Trainer, limit_s, home=home, memory_mb=memory_mb)
         self._spare: Trainer | None = None
         """A second worker, which answers from stored models while this one is busy."""
 
     def is_taken(self, task: TaskId) -> bool:
-        """Return True if a job of this task would wait for one of another task."""
-        return any(other != task for other in self._pending)
+        """Return True if a job of this task would wait for another task, or for a training."""
+        return any(other != task or is_training for other, is_training in self._pending)
 
     async def run(self, request: Train) -> Trained:
         """Run a job in the worker process after all earlier jobs, and return its result. A failure
@@ -231,11 +233,12 @@ class Trainer:
             return await self._spare.run(request)
         if is_stored:
             return await self._run_in_turn(request)
-        self._pending.append(request.task)
+        entry = request.task, isinstance(request.job, TrainSecurely)
+        self._pending.append(entry)
         try:
             return await self._run_in_turn(request)
         finally:
-            self._pending.remove(request.task)
+            self._pending.remove(entry)
 
     async def _run_in_turn(self, request: Train) -> Trained:
         response = await self._run_with_retry(request)

@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from peer.core.model_jobs import CompareVariants, Serving, UseModel
+from peer.daemon import served_models
 from peer.daemon.served_models import BURST_S, MAX_PAUSE_S, MIN_PAUSE_S, ServedModels, ServingInputs
 from peer.home.config import TaskTable
 from peer.home.served_files import RowsVersion, ServedFile, delete_served_files
@@ -193,6 +194,28 @@ def test_rows_that_the_trainer_has_not_read_cause_no_renewal(device):
     device.read()
     device.refresh()
     assert device.count_rows() == 168
+
+
+@pytest.mark.parametrize(
+    ("pause_per_cpu_second", "n_rows", "is_asked", "n_renewals"),
+    [(1e9, 210, False, 0), (1e9, 210, True, 1), (1e9, 190, False, 1), (0.0, 210, False, 1)],
+)
+def test_costly_renewal_for_appended_rows_waits_a_minute_for_their_update(
+    device, monkeypatch, pause_per_cpu_second, n_rows, is_asked, n_renewals
+):
+    monkeypatch.setattr(served_models, "PAUSE_PER_CPU_SECOND", pause_per_cpu_second)
+    device.now = MAX_PAUSE_S
+    device.gossip(1)
+    shared_model = device.arrays
+    device.write(n_rows)
+    device.read()
+    device.arrays = shared_model
+    before = device.n_renewals
+    asyncio.run(device.models.refresh(TASK_ID, is_asked=is_asked))
+    assert device.n_renewals == before + n_renewals
+    device.now += MIN_PAUSE_S
+    asyncio.run(device.models.refresh(TASK_ID, is_asked=False))
+    assert device.n_renewals == before + 1
 
 
 @pytest.mark.slow

@@ -173,6 +173,13 @@ def test_stored_model_is_asked_beside_a_running_job(rows, tmp_path):
         blocked = asyncio.create_task(trainer.run(make_open_job(rows)))
         await asyncio.sleep(0)
         assert trainer.is_taken(TaskId(b"other"))
+        assert not trainer.is_taken(ID)
+        plan = TrainingPlan(CohortInfo(3, 1), b"p", 0.5, CarryPlan(3, True))
+        step = TrainSecurely(session=b"s", view=None, plan=plan)
+        training = asyncio.create_task(trainer.run(Train(ID, step)))
+        await asyncio.sleep(0)
+        assert trainer.is_taken(ID)
+        training.cancel()
         query = UseModel(CARD, Serving(), PredictRow({}), is_stored=True)
         answer = await trainer.run(Train(ID, query))
         assert "stored model" in answer.error
