@@ -107,17 +107,18 @@ class Adaptation:
         return X[:, : len(self.base.fill)], X[:, len(self.base.fill) :]
 
     def evaluate_trees(self, X: Floats, hashes: Floats | None) -> TreeOutput:
+        """Return for each row the output of the last trees whose values it has."""
         inputs = build_tree_inputs(self.base, X)
         if self.local is None:
             output = TreeOutput(1.0, np.zeros((len(X), 1)))
         else:
             output = TreeOutput(self.local.base_weight, self.local.trees.predict(inputs))
-        is_known = np.True_
-        for (values, local), column in zip(
-            self.columns, () if hashes is None else hashes.T, strict=False
-        ):
+        if hashes is None:
+            return output
+        is_known = np.ones((len(X), 1), dtype=bool)
+        for (values, local), column in zip(self.columns, hashes.T, strict=False):
             indicators = column[:, None] == values
-            is_known = is_known & indicators.any(axis=1, keepdims=True)
+            is_known &= indicators.any(axis=1, keepdims=True)
             inputs = np.hstack([inputs, indicators])
             output = TreeOutput(
                 np.where(is_known, local.base_weight, output.base_weight),
