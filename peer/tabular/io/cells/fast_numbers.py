@@ -75,6 +75,20 @@ class LazyCells(Sequence[str]):
     def __iter__(self) -> Iterator[str]:
         return iter(self._texts)
 
+    @staticmethod
+    def join_columns(parts: Sequence[Sequence[LazyCells]]) -> tuple[LazyCells, ...]:
+        """Concatenate several parts of a table. The columns of each share one character array."""
+        arrays = [columns[0]._codes for columns in parts]
+        codes = np.concatenate(arrays)
+        first_codes = np.cumsum([0, *map(len, arrays[:-1])])
+        offsets = np.repeat(first_codes, [len(columns[0]) for columns in parts])
+        joined = []
+        for pieces in zip(*parts, strict=True):
+            starts = np.concatenate([cells._starts for cells in pieces])
+            ends = np.concatenate([cells._ends for cells in pieces])
+            joined.append(LazyCells(codes, starts + offsets, ends + offsets))
+        return tuple(joined)
+
     @cached_property
     def _texts(self) -> tuple[str, ...]:
         return tuple(map(str.strip, self.text.split("\n")[:-1]))
@@ -146,7 +160,7 @@ class LazyCells(Sequence[str]):
         """
         if mark not in self._parsed:
             values = None if self._aligned is None else _parse_aligned(self._aligned, mark)
-            if values is None and self._starts_with_number(mark):
+            if values is None and (len(self) < MIN_VECTOR_CELLS or self._starts_with_number(mark)):
                 values = _parse_lines(self.text, len(self), mark)
             self._parsed[mark] = values
         return None if (values := self._parsed[mark]) is None else values.copy()

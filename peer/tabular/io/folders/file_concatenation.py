@@ -8,8 +8,9 @@ import re
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import batched, groupby
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 import msgspec
 
@@ -17,6 +18,7 @@ from ....learning.errors import DataError, describe_os_error
 from ....learning.measurement_units import needs_unit_conversion
 from ....text.formatting import format_list
 from ....text.reading_doubt import ReadingDoubt
+from ..cells.fast_numbers import MIN_VECTOR_CELLS, LazyCells
 from ..delimited.non_data_row_filter import IrregularLines
 from ..delimited.tokenizer import Block
 from ..file_listing import FileListing, measure_text_size, name_files
@@ -35,6 +37,9 @@ MAX_FILES: Final = 5000
 
 LINES_PER_FILE: Final = 1 << 32
 """A row's location is its file's index times this constant, plus its line number."""
+
+JOINED_COLUMNS: Final = 640
+"""The number of short blocks that are joined, times their columns. It bounds the memory."""
 
 MAX_NOTES: Final = 6
 """Maximum number of notes passed on from the individual files."""
@@ -62,6 +67,18 @@ class _ConcatenatedRows:
     def blocks(
         self, on_progress: ProgressCallback | None, irregular: IrregularLines
     ) -> Iterator[Block]:
+        """Yield the rows. Plain blocks of short files are joined, since each has a fixed cost."""
+        blocks = self._read_files(on_progress, irregular)
+        for is_short, run in groupby(blocks, _is_short_and_plain):
+            if is_short:
+                n_joined = max(JOINED_COLUMNS // len(self.names), 1)
+                yield from map(_join_blocks, batched(run, n_joined, strict=False))
+            else:
+                yield from run
+
+    def _read_files(
+        self, on_progress: ProgressCallback | None, irregular: IrregularLines
+    ) -> Iterator[Block]:
         for index, table in enumerate(self.tables):
             repeated = set(self.skipped[index])
             for block in table.blocks(None, irregular):
@@ -80,6 +97,17 @@ class _ConcatenatedRows:
 
     def describe_line(self, line: int) -> str:
         return self.tables[line // LINES_PER_FILE].describe_line(line % LINES_PER_FILE)
+
+
+def _is_short_and_plain(block: Block) -> bool:
+    is_plain = all(isinstance(cells, LazyCells) for cells in block.columns)
+    return is_plain and len(block.lines) < MIN_VECTOR_CELLS
+
+
+def _join_blocks(blocks: Sequence[Block]) -> Block:
+    parts = cast("list[Sequence[LazyCells]]", [block.columns for block in blocks])
+    lines = [line for block in blocks for line in block.lines]
+    return Block(lines, LazyCells.join_columns(parts))
 
 
 def concatenate_files(

@@ -47,3 +47,17 @@ def test_second_file_yields_its_own_rows(tmp_path, monkeypatch, text, is_followe
     monkeypatch.setattr(layout_detection, "_infer_layout", record)
     assert list_rows(tmp_path) == expected
     assert (files[1] not in detected) == is_followed
+
+
+def test_short_files_are_joined_in_order_and_keep_their_lines(tmp_path):
+    texts = [format_day(day) for day in range(1, 6)]
+    texts[1] = texts[1].replace("ok", "gestört")
+    texts[3] = texts[3].replace("ok", '"ok, again"')
+    files = [tmp_path / f"{number}.csv" for number in range(len(texts))]
+    for file, text in zip(files, texts, strict=True):
+        file.write_text(HEADER + text, "utf-8")
+    assert list_rows(tmp_path) == [row for file in files for row in list_rows(file)]
+    table = read_table(tmp_path)
+    first, *_ = table.blocks()
+    assert len(first.lines) == 60
+    assert table.describe_line(first.lines[20]) == "line 2 of 1.csv"
