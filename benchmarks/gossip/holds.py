@@ -255,7 +255,7 @@ def list_lessons(n_rows: int) -> Iterator[Update]:
         rows = rows.take(np.random.default_rng(0).permutation(len(rows)))
         new_class = rows.y.max()
         usual = np.flatnonzero(rows.y != new_class)
-        *own, spare = (rows.take(usual[k::N_SITES][:n_rows]) for k in range(N_SITES))
+        *own, spare, test = (rows.take(usual[k::5][:n_rows]) for k in range(5))
         lessons = {
             "lesson": rows.take(np.flatnonzero(rows.y == new_class)[:n_rows]),
             "false lesson": Rows(spare.X, np.full(len(spare), new_class)),
@@ -265,7 +265,7 @@ def list_lessons(n_rows: int) -> Iterator[Update]:
             kept, newest = simulate(
                 draft_card(rows), [before, {**before, 2: pool([own[2], taught])}]
             )
-            yield from (Update(kind, newest[k], own[k], spare, [kept[k]]) for k in (0, 1))
+            yield from (Update(kind, newest[k], own[k], test, [kept[k]]) for k in (0, 1))
 
 
 def is_held(update: Update) -> bool:
