@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from protocol.conformance.case import Case
     from protocol.conformance.runner import CaseOutcome
 
-LEVEL_NAMES: Final = ("member", "open", "secure", "training")
+LEVEL_NAMES: Final = ("member", "open", "secure", "training", "discovery")
 EXTENSIONS: Final = "extensions"
 
 PROGRESS_INTERVAL_S: Final = 15.0
@@ -63,7 +63,7 @@ class CheckOptions(SharedOptions):
     type=click.Choice((*LEVEL_NAMES, "all")),
     metavar="LEVEL",
     default="secure",
-    help="Level to claim: member, open, secure (default), training or all. Secure and training each include open.",
+    help="Level to claim: member, open, secure (default), training, discovery or all. Secure and training each include open.",
 )
 @click.option(
     "--extensions",
@@ -152,8 +152,8 @@ def _select_stages(options: CheckOptions) -> dict[str, list[Case]]:
 
     names = _list_claimed_levels(options)
     if options.has_extensions:
-        # For a peer that does not claim the level, gossip training is an optional feature.
-        names += ["training", EXTENSIONS]
+        # For a peer that does not claim their levels, these are optional features.
+        names += ["training", "discovery", EXTENSIONS]
     stages: dict[str, list[Case]] = {name: [] for name in names}
     unused = set(options.only)
     for case in repeat_histories(cases(), options.seed, options.n_histories):
@@ -252,5 +252,5 @@ def _print_levels(out: CommandOutput, outcomes: list[CaseOutcome]) -> None:
     from protocol.conformance.levels import judge_levels
 
     results = judge_levels(cases(), outcomes)
-    lines = [f"{result.level.name:8} {result.describe()}" for result in results]
+    lines = [f"{result.level.name:9} {result.describe()}" for result in results]
     out.print_result({"levels": [result.to_dict() for result in results]}, *lines)

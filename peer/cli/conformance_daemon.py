@@ -228,10 +228,14 @@ class OwnDaemon:
         return _build_command(folder / "home", "join", "--name", "target")
 
 
-def create_daemon(folder: Path, identity: Identity, dial: Sequence[str]) -> DaemonProcess:
-    """Return a daemon without tasks that is named after its home folder."""
+def create_daemon(folder: Path, identity: Identity, dial: Sequence[str] | None) -> DaemonProcess:
+    """Return a daemon without tasks that is named after its home folder. If `dial` is None, it
+    finds other members by mDNS.
+    """
     home = Home(folder)
-    settings: dict[str, Any] = SETTINGS | {"name": folder.name, "static": tuple(dial)}
+    settings: dict[str, Any] = SETTINGS | {"name": folder.name, "static": tuple(dial or ())}
+    if dial is None:
+        settings["discovery"] = ("mdns",)
     save_config(home, Config(peer=PeerTable(**settings)))
     save_identity(home, identity)
     return DaemonProcess(home)

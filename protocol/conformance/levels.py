@@ -97,7 +97,14 @@ TRAINING: Final = ConformanceLevel(
     OPEN,
 )
 
-LEVELS: Final = (MEMBER, OPEN, SECURE, TRAINING)
+DISCOVERY: Final = ConformanceLevel(
+    "discovery",
+    "can find the members on its local network by mDNS, and be found by them",
+    (("3.9.1", "3.9.2"),),
+    MEMBER,
+)
+
+LEVELS: Final = (MEMBER, OPEN, SECURE, TRAINING, DISCOVERY)
 
 EXCEPTIONS: Final = {
     "5.2.5/2": TRAINING,  # The cases of this level need a model with weights.

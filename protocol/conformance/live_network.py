@@ -66,8 +66,8 @@ class ReferenceDaemon(Target, Protocol):
     def load_model(self, name: str) -> SharedModel | None: ...
 
 
-DaemonFactory = Callable[[Path, Identity, Sequence[str]], ReferenceDaemon]
-"""A function of a home folder, an identity and the addresses to dial."""
+DaemonFactory = Callable[[Path, Identity, Sequence[str] | None], ReferenceDaemon]
+"""A function of a home folder, an identity and the addresses to dial, or None for mDNS."""
 
 
 def wait_until(check: Callable[[], object], what: str, patience_s: float = PATIENCE_S) -> None:
@@ -103,6 +103,8 @@ class LiveNetwork:
         time_zone: str | None = None,
     ) -> None:
         self.folder = folder
+        self._create_daemon = create_daemon
+        self._launch = launch
         self.daemons: list[ReferenceDaemon] = []
         addresses: list[str] = []
         for name in DAEMON_NAMES:
@@ -120,6 +122,12 @@ class LiveNetwork:
 
     def open(self, identity: Identity | None) -> ByteStream:
         return TcpConnector(HOST, self.target.port).open(identity)
+
+    def launch_newcomer(self, identity: Identity) -> ReferenceDaemon:
+        """Start a daemon that knows no address. Unlike the other daemons, it uses mDNS."""
+        daemon = self._create_daemon(self.folder / "newcomer", identity, None)
+        self._launch(daemon)
+        return daemon
 
     def wait_until_connected(self) -> None:
         def check() -> None:

@@ -279,12 +279,14 @@ class Mdns:
                     return info
         return None
 
-    def advertise_and_watch(self, texts: Sequence[Mapping[str, str]], seconds: float) -> list[bool]:
+    def advertise_and_watch(
+        self, texts: Sequence[Mapping[bytes, bytes | None]], n_awaited: int, seconds: float
+    ) -> list[bool]:
         """Advertise one simulated peer per mDNS TXT record in `texts`, and return whether the
         tested peer dialed each.
 
-        Wait up to `seconds` for the first, then LINGER_S for the others. Connections are not
-        answered. The TXT key `i` defaults to the instance name.
+        Wait up to `seconds` for the first `n_awaited`, then LINGER_S for the others. Connections
+        are not answered. The TXT key `i` defaults to the instance name.
         """
         with ExitStack() as stack:
             link = stack.enter_context(self._open_zeroconf())
@@ -297,11 +299,13 @@ class Mdns:
                     SERVICE,
                     f"{name}.{SERVICE}",
                     port,
-                    properties={"i": name, **text},
+                    properties={**text, b"i": text.get(b"i", name.encode())},
                     addresses=[address],
                 )
                 link.register_service(info, cooperating_responders=True)
-            is_dialled = bool(select.select(listeners[:1], [], [], seconds)[0])
+            is_dialled = all(
+                select.select([listener], [], [], seconds)[0] for listener in listeners[:n_awaited]
+            )
             time.sleep(LINGER_S if is_dialled else 0.0)
             ready = select.select(listeners, [], [], 0.0)[0]
         return [listener in ready for listener in listeners]

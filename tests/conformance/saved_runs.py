@@ -9,6 +9,7 @@ import subprocess
 from pathlib import Path
 
 from peer.client import subprocesses
+from protocol.conformance.levels import LEVELS
 from protocol.conformance.report import dump_run, load_run
 
 FOLDER = "CHINWAG_KEEP_RUNS"
@@ -48,5 +49,5 @@ def check_all_levels(folder, target, *options):
     _, outcomes = load_run(report.read_text(encoding="utf-8"))
     save_run(outcomes, target, "levels")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert done.stdout.count("Reached.") == 4
+    assert done.stdout.count("Reached.") == len(LEVELS)
     return outcomes

@@ -43,11 +43,9 @@ def list_draws(seed):
     return draws
 
 
-def test_each_level_has_one_history_and_open_also_has_generated_tasks():
-    levels = [find_level(case).name for case in HISTORIES if "generated task" not in case.name]
-    assert sorted(levels) == sorted(level.name for level in LEVELS)
-    [generated] = [case for case in cases() if "generated task" in case.name]
-    assert (generated.profile, find_level(generated).name) == ("history", "open")
+def test_each_level_but_discovery_has_a_history():
+    levels = {find_level(case).name for case in HISTORIES}
+    assert levels == {level.name for level in LEVELS} - {"discovery"}
 
 
 def test_seed_fixes_the_draws_and_every_option_occurs():

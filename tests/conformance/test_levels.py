@@ -41,18 +41,18 @@ def list_reached(outcomes):
 
 
 def test_levels_are_reached_without_any_extension():
-    assert list_reached(PASSED) == ["member", "open", "secure", "training"]
+    assert list_reached(PASSED) == ["member", "open", "secure", "training", "discovery"]
 
 
 def test_peer_without_tasks_of_one_class_reaches_every_level():
     outcomes = [outcome for outcome in PASSED if outcome.case.clause != "12.2.4"]
-    assert list_reached(outcomes) == ["member", "open", "secure", "training"]
+    assert list_reached(outcomes) == ["member", "open", "secure", "training", "discovery"]
 
 
 @pytest.mark.parametrize(("missing", "other"), [(SECURE, TRAINING), (TRAINING, SECURE)])
 def test_secure_and_training_do_not_need_each_other(missing, other):
     outcomes = [outcome for outcome in PASSED if find_level(outcome.case) is not missing]
-    assert list_reached(outcomes) == ["member", "open", other.name]
+    assert list_reached(outcomes) == ["member", "open", other.name, "discovery"]
 
 
 @pytest.mark.parametrize(
@@ -60,8 +60,9 @@ def test_secure_and_training_do_not_need_each_other(missing, other):
     [
         ([], ["member", "open", "secure"]),
         (["--level=training"], ["member", "open", "training"]),
-        (["--level=all"], ["member", "open", "secure", "training"]),
-        (["--level=member", "--extensions"], ["member", "training", "extensions"]),
+        (["--level=all"], ["member", "open", "secure", "training", "discovery"]),
+        (["--level=discovery"], ["member", "discovery"]),
+        (["--level=member", "--extensions"], ["member", "training", "discovery", "extensions"]),
     ],
 )
 def test_claim_selects_its_stages(options, stages, capsys):
@@ -80,7 +81,7 @@ def test_one_case_that_did_not_pass_fails_its_level_and_the_next(behaviour):
     outcomes.remove(spoilt)
     if behaviour is not None:
         outcomes.append(replace(spoilt, behaviour=behaviour))
-    assert list_reached(outcomes) == ["member"]
+    assert list_reached(outcomes) == ["member", "discovery"]
 
 
 @pytest.mark.parametrize("level", LEVELS, ids=lambda level: level.name)
@@ -143,6 +144,7 @@ def test_failing_target_reaches_no_level(capsys):
     levels = json.loads(capsys.readouterr().out.splitlines()[-1])["levels"]
     assert [(level["is_reached"], level["failed"]) for level in levels] == [
         (False, 1),
+        (False, 0),
         (False, 0),
         (False, 0),
         (False, 0),

@@ -11,8 +11,10 @@ import pytest
 
 from protocol.conformance.case import PROFILES, Role
 from protocol.conformance.cases import cases
+from protocol.conformance.cases.histories.disclosure import STEPS
 from protocol.conformance.runner import select_cases
 
+from .mutants.disclosure_mistakes import DISCLOSURE_MISTAKES
 from .mutants.history_mistakes import HISTORY_MISTAKES
 from .mutants.ignored_settings import (
     MAX_CASES,
@@ -52,6 +54,10 @@ def test_every_mutant_is_valid_python_without_undefined_names(tmp_path):
     assert linted.returncode == 0, linted.stdout + linted.stderr
 
 
+def test_every_step_of_disclosure_has_a_mistake():
+    assert {mistake.step for mistake in DISCLOSURE_MISTAKES} == set(STEPS)
+
+
 def test_mutant_names_are_unique():
     assert len(MUTANTS) >= 60
     assert len({m.name for m in MUTANTS}) == len(MUTANTS)
@@ -62,7 +68,7 @@ def test_mutant_names_are_unique():
     [
         MUTANTS,
         JAVASCRIPT_MUTANTS + JAVASCRIPT_MISTAKES + LEGAL_VARIANTS,
-        [mutant for mutant, _ in HISTORY_MISTAKES],
+        [mutant for mutant, _ in HISTORY_MISTAKES] + [each.mutant for each in DISCLOSURE_MISTAKES],
         [generate_mutant(setting) for setting in SETTINGS],
     ],
     ids=["Python", "JavaScript", "histories", "settings"],

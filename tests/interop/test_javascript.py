@@ -115,8 +115,6 @@ GROUP_CLAUSES = {
     "5.11.7",
 }
 UNIMPLEMENTED_CLAUSES = GROUP_CLAUSES | {
-    "3.9.1",
-    "3.9.2",
     "5.2.8",
     "5.3.11",
     "6.5.10",
@@ -146,7 +144,7 @@ UNIMPLEMENTED_CLAUSES = GROUP_CLAUSES | {
     "7.9.8",
     "7.9.9",
 }
-"""Clauses that the JavaScript peer omits: mDNS, held-out evaluation, neural networks, set-valued
+"""Clauses that the JavaScript peer omits: held-out evaluation, neural networks, set-valued
 and iterative models, all-reduce schedules, training runs, secure aggregation groups and tasks with
 definitions.
 """

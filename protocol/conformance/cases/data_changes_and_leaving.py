@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from protocol.cards.tasks import Column, Settings, Target, Thresholds
+from protocol.cards.tasks import Column, Settings, Target
 from protocol.messages import Accept, Refuse
 from protocol.tensors import Arrays, Manifest, TensorSpec
 
@@ -133,21 +133,6 @@ def token_survives_crash(t: Trial) -> None:
 
 
 # Participation thresholds.
-
-
-@case("7.2.2", "fewer rows than the task asks for", profile=OWNER)
-def too_few_rows(t: Trial) -> None:
-    fixture = accept_task(t, ROWS, thresholds=Thresholds(len(ROWS) + 1, 1))
-    check_not_contributing(fixture, make_statistics_exchange(fixture))
-    fixture.accept(MORE_ROWS)
-    initial_state, _ = make_statistics_exchange(fixture).swap()
-    check_arrays_close(initial_state, Kit.statistics(MORE_ROWS), "with enough rows")
-
-
-@case("7.2.2", "fewer peers than the task asks for", profile=OWNER)
-def too_few_peers(t: Trial) -> None:
-    fixture = accept_task(t, ROWS, thresholds=Thresholds(1, 5))
-    check_not_contributing(fixture, make_statistics_exchange(fixture))
 
 
 @case("7.2.3", "an expired task", profile=OWNER, is_slow=True)

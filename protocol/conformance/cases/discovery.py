@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import select
 import socket
 import ssl
@@ -9,6 +10,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from itertools import pairwise
+from random import Random
 from typing import Final
 
 from zeroconf import ServiceInfo
@@ -17,7 +19,8 @@ from protocol.membership.identity import Identity, MemberCertificate
 from protocol.membership.joining import invite_link, read_link
 from protocol.messages import Close, CloseCode, Hello, Ping, Pong, Records, Revocation
 
-from ..case import Role, case
+from ..case import Level, Role, case
+from ..live_network import LiveNetwork, wait_until
 from ..peer_test_harness import Trial, Wire
 from ..transports import (
     ListeningConnector,
@@ -31,14 +34,21 @@ from ..verdicts import Failed, Unclean, Unimplemented
 from .dissemination import expect_forwarded, revoke_by_root
 from .joiner import joiner_case, start_joiner
 from .peer_records import receive_target_record
+from .restarts.fixtures import restart_case, restart_target
 from .tls import require_tcp
 
 RECORDS: Final = "records"
 
 MAX_TXT_BYTES: Final = 200
 
+Text = dict[bytes, bytes | None]
+"""The entries of a TXT record. An entry without `=` has the value None."""
+
 DISCOVERY_TIMEOUT_S: Final = 5.0
 """Timeout for discovering the target by mDNS."""
+
+DIAL_PATIENCE_S: Final = 15.0
+"""Time allowed for dialling a neighbour that has announced itself."""
 
 MAX_WAITS: Final = 16
 MIN_GROWTH: Final = 3.0
@@ -57,10 +67,13 @@ MAX_REDIAL_S: Final = 90.0
 
 def discover_target(t: Trial) -> tuple[Mdns, ServiceInfo]:
     """Find the tested peer by mDNS, and return the mDNS client with the peer's announcement."""
-    if not isinstance(t.connector, TcpConnector):
+    connector = t.connector
+    if isinstance(connector, LiveNetwork):
+        connector = TcpConnector(connector.target.host, connector.target.port)
+    if not isinstance(connector, TcpConnector):
         raise Unimplemented("this transport does not support mDNS")
-    lan = Mdns.towards(t.connector)
-    found = lan.discover(t.kit.founder.tag, t.connector.port, max(DISCOVERY_TIMEOUT_S, t.timeout_s))
+    lan = Mdns.towards(connector)
+    found = lan.discover(t.kit.founder.tag, connector.port, max(DISCOVERY_TIMEOUT_S, t.timeout_s))
     if found is None:
         raise Unimplemented("the target does not announce itself by mDNS where the kit reaches it")
     return lan, found
@@ -88,6 +101,35 @@ def announced_address(t: Trial) -> None:
     _, info = discover_target(t)
     addresses = [f"{host}:{info.port}" for host in info.parsed_scoped_addresses()]
     expect_reachable(t, addresses, "the mDNS announcement")
+
+
+@restart_case(
+    "3.9.1", "the mDNS instance name is random, and new after a restart", level=Level.SHOULD
+)
+def instance_name(t: Trial) -> None:
+    before = discover_target(t)[1].get_name()
+    restart_target(t)
+    after = discover_target(t)[1].get_name()
+    if before == after or not re.fullmatch("[a-z0-9]{32}", after):
+        raise Failed(f"the names are {before} and {after}, not two of 32 letters and digits")
+
+
+@case(
+    "3.9.1",
+    "beside daemons: a daemon that knows no address meets the target by mDNS",
+    profile="network",
+    role=Role.PARTICIPANT,
+)
+def meets_daemon(t: Trial) -> None:
+    assert isinstance(t.connector, LiveNetwork)
+    discover_target(t)
+    newcomer = t.connector.launch_newcomer(t.kit.inviter(t.kit.fresh_name()))
+
+    def check() -> None:
+        if not any(member["is_online"] for member in newcomer.status()["members"]):
+            raise Failed("the daemon is connected to nobody")
+
+    wait_until(check, "the target and a daemon to find each other")
 
 
 @case("6.5.1", "the target is reached at an address of its record", profile=RECORDS)
@@ -124,19 +166,50 @@ def txt_record(t: Trial) -> None:
     is_slow=True,
 )
 def dial_filter(t: Trial) -> None:
-    lan, _ = discover_target(t)
-    tag = t.kit.founder.tag
-    texts = [
-        {"v": "1", "n": tag},
-        {"v": "1", "n": "0" * len(tag)},
-        {"v": "2,9", "n": tag},
-        {"v": "1", "n": tag, "i": "x" * 32},
+    tag = t.kit.founder.tag.encode()
+    changes: list[Text] = [
+        {b"n": b"0" * len(tag)},
+        {b"n": tag[:-1]},
+        {b"n": tag + b"\xff"},
+        {b"n": None},
+        {b"v": b"2,9"},
+        {b"v": b"11,21"},
+        {b"v": b""},
+        {b"i": b"x" * 32},
+        {b"i": b""},
     ]
-    right, *wrong = lan.advertise_and_watch(texts, 15.0)
-    if not right:
-        raise Failed("a neighbour that announces itself is not dialled")
-    if any(wrong):
-        raise Failed("the target dialled a neighbour that it must ignore")
+    valid: Text = {b"v": b"1", b"n": tag}
+    check_dials(t, [valid], [{b"v": b"1"}, {b"n": tag}, *(valid | each for each in changes)])
+
+
+@case(
+    "3.9.2",
+    "a neighbour is dialled whatever its other TXT entries and versions are",
+    profile=RECORDS,
+    is_last=True,
+)
+def other_entries(t: Trial) -> None:
+    tag = t.kit.founder.tag.encode()
+    valid: Text = {b"v": b"1", b"n": tag}
+    # The required entries take 58 bytes, and the key and length of the filler three.
+    filler = Random(t.seed).randbytes(MAX_TXT_BYTES - 58 - 3)
+    texts: list[Text] = [
+        valid | {b"x": b"\xde\xad\xbe\xef", b"\xff\x00": b"=\x00=", b"flag": None, b"empty": b""},
+        {b"x": filler} | valid,
+        {b"nn": b"0", b"x": b"v=2", b"n": tag, b"v": b"255,1,2"},
+    ]
+    check_dials(t, texts, [])
+
+
+def check_dials(t: Trial, valid: Sequence[Text], invalid: Sequence[Text]) -> None:
+    """Announce a neighbour for each TXT record, and check that only the valid ones are dialled."""
+    lan, _ = discover_target(t)
+    texts = [*valid, *invalid]
+    dials = lan.advertise_and_watch(texts, len(valid), DIAL_PATIENCE_S)
+    for text, is_dialled in zip(texts, dials, strict=True):
+        if is_dialled != (text in valid):
+            verb = "ignore" if is_dialled else "dial"
+            raise Failed(f"the target must {verb} a neighbour with the TXT entries {text}")
 
 
 def require_listening(t: Trial) -> ListeningConnector:

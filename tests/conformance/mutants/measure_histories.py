@@ -42,7 +42,7 @@ def list_histories(mutant):
     related = select_cases(cases(), PROFILES, Role(mutant.role), mutant.clauses)
     levels = {find_level(case) for case in related}
     histories = {find_level(case): case for case in cases() if case.profile == "history"}
-    return [histories[level] for level in LEVELS if level in levels]
+    return [histories[level] for level in LEVELS if level in levels & histories.keys()]
 
 
 def play(mutant, history, folder):

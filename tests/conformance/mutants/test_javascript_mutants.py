@@ -10,14 +10,17 @@ from pathlib import Path
 import pytest
 
 from peer.cli.conformance_daemon import create_daemon
+from protocol.conformance import runner
 from protocol.conformance.case import PROFILES, Role
 from protocol.conformance.cases import cases
+from protocol.conformance.cases.histories import disclosure
 from protocol.conformance.managed_runs import ManagedRun
 from protocol.conformance.runner import select_cases
 from protocol.conformance.targets import Program
 from protocol.conformance.verdicts import Behaviour
 
 from ...interop.javascript_peer import SOURCE
+from .disclosure_mistakes import DISCLOSURE_MISTAKES
 from .history_mistakes import HISTORY_MISTAKES
 from .javascript import JAVASCRIPT_MUTANTS
 from .javascript_mistakes import JAVASCRIPT_MISTAKES
@@ -106,3 +109,17 @@ def test_history_names_the_clause_of_a_mistake(mutant, history, tmp_path):
     [outcome] = run_cases(mutant, selected, tmp_path)
     assert outcome.behaviour is Behaviour.FAILED
     assert outcome.says.startswith(tuple(f"SPEC {clause}," for clause in mutant.clauses))
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("mistake", DISCLOSURE_MISTAKES, ids=lambda mistake: mistake.mutant.name)
+def test_each_step_of_disclosure_can_fail_a_peer(mistake, tmp_path, monkeypatch):
+    monkeypatch.setattr(disclosure, "STATES", {mistake.state: disclosure.STATES[mistake.state]})
+    monkeypatch.setattr(disclosure, "STEPS", (mistake.step,))
+    monkeypatch.setattr(disclosure, "STORES_STATISTICS", (True,))
+    monkeypatch.setattr(runner, "measure_load", lambda: 0.0)
+    selected = select_cases(cases(), ["history"], Role.LISTENER, ["7.2.2"])
+    [outcome] = run_cases(mistake.mutant, selected, tmp_path)
+    assert outcome.behaviour is Behaviour.FAILED
+    assert outcome.says.startswith(tuple(f"SPEC {clause}," for clause in mistake.mutant.clauses))
+    assert mistake.step.replace("_", " ") in outcome.says

@@ -5,7 +5,7 @@
 // FOLDER holds the identity, as written by `chinwag conformance prepare FOLDER`. The peer accepts FOLDER/task.card and trains on
 // FOLDER/rows.csv. Events are written to standard output as JSON lines.
 //
-//   --listen HOST:PORT        Listen on this address.
+//   --listen HOST:PORT        Listen on this address. If it is IPv4, also use mDNS on its interface.
 //   --dial HOST:PORT          Connect to this peer (repeatable).
 //   --relay mqtt://HOST:PORT  Also connect to peers through this broker.
 //   --join LINK               Join by invitation and save the identity in FOLDER.

@@ -1,11 +1,14 @@
 // The network node. It manages connections, disseminates cards, dispatches messages and schedules exchanges.
 
+import { isIPv4 } from "node:net";
+
 import { EncodingError } from "./encoding.js";
 import { RevocationSet, isNewer, decodeCheckpoint, decodeRecord, parseAddress, signCard } from "./signed_cards.js";
 import { Connection, CloseError } from "./connection.js";
 import { issueLeaf, readChain, sha256 } from "./identity.js";
 import { InviteRegistry } from "./joining.js";
 import { Ledger } from "./ledger.js";
+import { Discovery } from "./mdns.js";
 import { NoticeBoard, amendTask } from "./notices.js";
 import { TaskParticipation } from "./participation.js";
 import { PartnerPauses } from "./pauses.js";
@@ -20,6 +23,8 @@ import { decodeTask, findObstacle } from "./tasks.js";
 const TICK_MS = 50;
 const MAX_LINKS = 64;
 const REDIAL_S = [0.5, 60];
+/** The number of addresses beyond which announcements add none, because anyone on the link can forge them. */
+const MAX_ADDRESSES = 1024;
 const CROSSING_S = 10;
 /** A duplicate connection stays open this long so that its buffered messages are still answered. */
 const DUPLICATE_LINGER_S = 1;
@@ -85,6 +90,8 @@ export class Peer {
     this.port = this.server.address().port;
     this.listenAddress = `${host.includes(":") ? `[${host}]` : host}:${this.port}`;
     for (const address of addresses) this.#addAddress(address);
+    const onDiscovered = (address) => this.addresses.size < MAX_ADDRESSES && this.#addAddress(address);
+    if (isIPv4(host)) this.discovery = new Discovery(this.network, host, this.port, onDiscovered, this.report);
     this.#publishRecord(nowSeconds());
     setInterval(() => this.#tick(nowSeconds()), TICK_MS);
     return this.port;
@@ -545,7 +552,8 @@ export class Peer {
     const { secagg, statistics } = opened.participation;
     if (secagg) this.saved.learned[hex(opened.id)] = { statistics: secagg.erase(nowSeconds()) };
     else this.saved.learned[hex(opened.id)] = { hasLeft: true, erasedEpoch: statistics.epoch.number };
-    delete opened.participation;
+    const revisions = [...this.tasks.values()].filter((task) => (task.original ?? task) === original);
+    for (const revision of revisions) delete revision.participation;
     delete this.saved.accepted[hex(original.id)];
     this.save();
   }

@@ -37,8 +37,10 @@ export class StoredStatistics {
     this.result = this.#merge();
   }
 
+  /** The owner's decision on the newest amendment also holds for the cards of the earlier ones (19.1.3). */
   get #isTakingPart() {
-    return this.opened.participation?.hasLeft === false;
+    const newest = (this.opened.original ?? this.opened).current.participation;
+    return this.opened.participation?.hasLeft === false && newest?.hasLeft === false;
   }
 
   tick(now) {

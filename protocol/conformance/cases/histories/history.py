@@ -38,12 +38,12 @@ class History:
     def __init__(self, t: Trial) -> None:
         self.trial = t
         self.random = Random(t.seed)
-        self.steps: dict[Callable[[], None], int] = {self._restart: 2}
+        self.steps: dict[Callable[[], None], int] = {self.restart: 2}
         self.after_restart: list[Callable[[], None]] = []
         self.log = [("3.3.1", "the kit connects and sets up its tasks")]
         self.deviation: str | None = None
 
-    def _restart(self) -> None:
+    def restart(self) -> None:
         self.log.append(("3.3.1", "the target is killed and restarted"))
         restart_target(self.trial)
         for function in self.after_restart:
@@ -60,7 +60,7 @@ class History:
         steps = [step for step, count in self.steps.items() for _ in range(count)]
         self.random.shuffle(steps)
         # The last restart exposes whatever the peer has kept only in memory.
-        for number, step in enumerate([*steps, self._restart]):
+        for number, step in enumerate([*steps, self.restart]):
             self.random.seed(f"{self.trial.seed} {number}")
             self.trial.end()
             step()
