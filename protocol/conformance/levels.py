@@ -93,7 +93,7 @@ SECURE: Final = ConformanceLevel(
 TRAINING: Final = ConformanceLevel(
     "training",
     "can train logistic by gossip in open tasks",
-    (("5.3.6", "5.3.7"), ("7.5.1", "7.5.10")),
+    (("5.3.6", "5.3.7"), ("7.5.1", "7.5.10"), ("7.9.1", "7.9.9")),
     OPEN,
 )
 
@@ -107,8 +107,7 @@ DISCOVERY: Final = ConformanceLevel(
 LEVELS: Final = (MEMBER, OPEN, SECURE, TRAINING, DISCOVERY)
 
 EXCEPTIONS: Final = {
-    "5.2.5/2": TRAINING,  # The cases of this level need a model with weights.
-    "5.3.3/2": TRAINING,
+    "5.3.3/2": TRAINING,  # The cases of this level need a model with weights.
     "5.3.3/3": TRAINING,
     "5.3.5/4": TRAINING,
     "5.3.5/5": TRAINING,
@@ -122,7 +121,6 @@ EXCEPTIONS: Final = {
     "7.4.1/3": TRAINING,
     "7.5.10/1": None,  # This one needs a neural network.
     "12.1.3/2": SECURE,
-    "19.1.4/5": TRAINING,
 }
 """The cases that need more than the level of their clause."""
 

@@ -50,7 +50,7 @@ from protocol.release_rule.statements import Statements
 from protocol.secagg.group_run_messages import RunCall, RunOutcome
 from protocol.stored_statistics import StatisticsIndex
 from protocol.tensors import chunks
-from protocol.training_runs import TrainingState
+from protocol.training_runs import TRAINING_RUNS, TrainingState
 from protocol.wire import WireError
 
 from ..capabilities import pack_capabilities, unpack_capabilities
@@ -191,12 +191,9 @@ class Trial:
         wire = self.dial(identity or self.borrow_member())
         if missing := set(needs) - set(unpack_capabilities(wire.expect(Hello).capabilities)):
             raise Unimplemented(f"the target does not advertise {' and '.join(sorted(missing))}")
-        wire.send_messages(
-            self.kit.hello(
-                **({"capabilities": pack_capabilities((LATER_CARDS, *needs))} if needs else {}),
-                **hello,
-            )
-        )
+        # Any simulated member may have to exchange weights, which needs training runs.
+        capabilities = pack_capabilities((LATER_CARDS, *sorted({TRAINING_RUNS, *needs})))
+        wire.send_messages(self.kit.hello(**{"capabilities": capabilities, **hello}))
         return wire
 
     @property

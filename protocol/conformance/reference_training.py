@@ -104,10 +104,10 @@ class ReferenceTrainer:
             gradient[:-1] += self._alpha * self.weights[:-1]
             self.weights = self.weights - rate * (gradient - self.control)
 
-    def apply_exchange(self, delta: Floats) -> None:
-        """Add an exchange's update (SPEC 7.5.3, 7.5.4)."""
+    def apply_exchange(self, delta: Floats, weight_per_row: float = 1.0) -> None:
+        """Add an exchange's update (SPEC 7.5.3, 7.5.4). `weight_per_row` is v / n of SPEC 7.9.6."""
         self.weights = self.weights + delta
-        self.control = self.control + CONTROL_GAIN * delta
+        self.control = self.control + weight_per_row * CONTROL_GAIN * delta
         self.average = 0.8 * self.average + 0.2 * self.weights
         self.n_exchanges += 1
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from protocol.conformance.case import Case, load_clauses
 from protocol.conformance.cases import cases
 from protocol.conformance.untestable_clauses import UNTESTABLE
 from tests.conformance.arithmetic_clauses import explain_missing_cases, is_arithmetic
+from tests.conformance.sentences import iter_sentences
 
 DOCUMENT = Path(__file__).parents[2] / "protocol/conformance/COVERAGE.md"
 
@@ -20,8 +21,12 @@ HEADER = """# Clause coverage
 
 The table gives the number of [conformance cases](../../docs/development/conformance.md) for each normative clause of the [specification](../SPEC.md).
 *Arithmetic* marks a computation on which peers must agree, with or without a MUST. A dash marks a SHOULD that has no case.
+A [second table](#sentences) lists each sentence with a MUST in the chapters on encoding, links, discovery, the exchange and consent.
 
 """
+
+N_QUOTED_WORDS = 12
+N_LISTED_CASES = 10
 
 
 def iter_must_clauses() -> Iterator[str]:
@@ -42,9 +47,9 @@ def _explain_gap(clause: str) -> str | None:
     return UNTESTABLE.get(clause) or explain_missing_cases(clause)
 
 
-def format_coverage(cases: Iterable[Case]) -> str:
+def format_coverage(cases: Sequence[Case]) -> str:
     """Return a Markdown table of the normative and arithmetic clauses, each with its case count or
-    the reason why it has no case.
+    the reason why it has no case, followed by a table of sentences.
     """
     counts = Counter(case.clause for case in cases)
     lines = ["| clause | requires | cases |", "|---|---|---|"]
@@ -56,6 +61,14 @@ def format_coverage(cases: Iterable[Case]) -> str:
             lines.append(
                 f"| {number} | {', '.join(demands)} | {counts[number] or _explain_gap(number) or '–'} |"
             )
+    lines += ["", "## Sentences", "", "| clause | sentence | cases |", "|---|---|---|"]
+    for sentence in iter_sentences(cases):
+        words = sentence.text.split()
+        quote = " ".join(words[:N_QUOTED_WORDS]) + (" …" if len(words) > N_QUOTED_WORDS else "")
+        listed = ", ".join(sentence.case_ids)
+        if len(sentence.case_ids) > N_LISTED_CASES:
+            listed = f"all {len(sentence.case_ids)} of the clause"
+        lines.append(f"| {sentence.clause} | {quote} | {listed or sentence.reason} |")
     return "\n".join(lines) + "\n"
 
 

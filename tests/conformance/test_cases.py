@@ -9,11 +9,12 @@ import pytest
 
 from protocol.conformance.case import Case, Level, Role, assign_ids, load_clauses
 from protocol.conformance.cases import cases
-from protocol.conformance.untestable_clauses import UNTESTABLE
+from protocol.conformance.untestable_clauses import UNTESTABLE, UNTESTABLE_SENTENCES
 from tests.conformance.coverage import find_uncovered_clauses, format_coverage, iter_must_clauses
 
 from .mutants.table import MUTANTS
 from .register import IDS, collect_ids, format_ids
+from .sentences import SENTENCE_CASES, iter_sentences, split_requirements
 
 ROOT = Path(__file__).parents[2]
 
@@ -24,13 +25,37 @@ def test_every_must_and_arithmetic_clause_has_a_case_or_a_reason() -> None:
     assert find_uncovered_clauses(cases()) == []
 
 
+def list_uncovered_sentences(cases, clauses=None):
+    sentences = iter_sentences(cases, clauses)
+    return [each.text for each in sentences if not each.case_ids and not each.reason]
+
+
+def test_every_sentence_with_a_must_has_a_case_or_a_reason() -> None:
+    assert list_uncovered_sentences(cases()) == []
+
+
+def test_new_sentence_is_not_covered_by_the_cases_of_its_clause() -> None:
+    added = "A peer MUST also bow (§ 3.1.1)."
+    clauses = {"3.1.1": f"{load_clauses()['3.1.1']} {added}"}
+    assert list_uncovered_sentences(cases(), clauses) == [added]
+
+
+def test_each_phrase_names_one_sentence_and_existing_cases() -> None:
+    for clause, phrase in (*SENTENCE_CASES, *UNTESTABLE_SENTENCES):
+        sentences = split_requirements(load_clauses()[clause])
+        assert len(sentences) > 1, clause
+        assert sum(phrase in sentence for sentence in sentences) == 1, (clause, phrase)
+    listed = {case_id for ids in SENTENCE_CASES.values() for case_id in ids.split()}
+    assert listed - {case.id for case in cases()} == set()
+
+
 def test_untestable_clauses_are_uncovered_musts() -> None:
     covered, required = {case.clause for case in cases()}, set(iter_must_clauses())
     assert [number for number in UNTESTABLE if number in covered or number not in required] == []
 
 
 def test_paths_in_untestable_reasons_exist() -> None:
-    for number, reason in UNTESTABLE.items():
+    for number, reason in (*UNTESTABLE.items(), *UNTESTABLE_SENTENCES.items()):
         for path in re.findall(r"tests/[\w/.]+", reason):
             assert (ROOT / path).exists(), f"{number}: {path}"
 

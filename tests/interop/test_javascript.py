@@ -19,6 +19,7 @@ from chinwag import main
 from peer.cli.conformance_daemon import create_daemon
 from peer.client.models import load_stored_model
 from peer.core.events import TaskId
+from peer.core.gossip.state.run_state import RUN_STORAGE_NAME
 from peer.home.config import Home
 from peer.home.mqtt_settings import parse_broker_url, save_brokers
 from peer.home.store import read_saved
@@ -137,15 +138,9 @@ UNIMPLEMENTED_CLAUSES = GROUP_CLAUSES | {
     "7.8.1",
     "7.8.3",
     "7.8.7",
-    "7.9.1",
-    "7.9.3",
-    "7.9.4",
-    "7.9.6",
-    "7.9.8",
-    "7.9.9",
 }
 """Clauses that the JavaScript peer omits: held-out evaluation, neural networks, set-valued
-and iterative models, all-reduce schedules, training runs, secure aggregation groups and tasks with
+and iterative models, all-reduce schedules, secure aggregation groups and tasks with
 definitions.
 """
 
@@ -474,9 +469,9 @@ def test_fetched_model_keeps_accuracy_after_newcomer_shifts_statistics(tmp_path:
     assert abs(actual[0] - actual[1]) < 2 * ACCURACY_TOLERANCE
 
 
-def test_drift_correction_rebalances_control_variates_after_revocation(tmp_path: Path) -> None:
-    """The row-weighted control variates sum to zero until a peer leaves. The `drift` part then
-    removes the residual.
+def test_new_run_rebalances_control_variates_after_revocation(tmp_path: Path) -> None:
+    """The row-weighted control variates sum to zero until a peer leaves. Those of the next run do
+    so again.
     """
     kit = make_logistic_kit()
     home = make_target_home(
@@ -501,6 +496,10 @@ def test_drift_correction_rebalances_control_variates_after_revocation(tmp_path:
         sum_norm, daemon_norm = compute_norms(js_peer)
         return sum_norm < 0.01 * daemon_norm
 
+    def is_retrained(js_peer: JavaScriptPeer) -> bool:
+        run = read_saved(home.path).states[TaskId(kit.task_id), RUN_STORAGE_NAME].facts
+        return run["number"] == 1 and is_balanced(js_peer)
+
     with Daemon(home) as daemon:
         dial = ("--period", "0.2", "--dial", f"127.0.0.1:{daemon.port}")
         with JavaScriptPeer(one, *dial) as first:
@@ -509,7 +508,7 @@ def test_drift_correction_rebalances_control_variates_after_revocation(tmp_path:
                 revoked = js_peer.await_event("listening")["peer"]
                 assert not is_balanced(first)
                 Control.of(home.path).post("/revocations", {"peer": revoked})
-            wait_until(lambda: is_balanced(first), lambda: compute_norms(first))
+            wait_until(lambda: is_retrained(first), lambda: compute_norms(first))
 
 
 # Virtual LAN
@@ -562,6 +561,31 @@ def test_gossip_sgd_matches_pooled_accuracy_on_lan(tmp_path: Path) -> None:
     rows = (COLD, WARM, sample_rows(3, 4, 96))
     with run_on_lan(kit, tmp_path, *map(to_csv_rows, rows)) as (home, js_peers):
         await_accuracy(home, js_peers, pooled_score(kit, *rows))
+
+
+@pytest.mark.lan
+@pytest.mark.timeout(900)
+def test_js_peer_and_two_daemons_find_each_other_and_train_one_model(tmp_path: Path) -> None:
+    """No peer is given an address, and only the JavaScript peer has many warm rows."""
+    if missing := Lan.why_not():
+        pytest.skip(missing)
+    kit = make_logistic_kit()
+    rows = (COLD, sample_rows(3, 96, 4), WARM)
+    with Lan(3) as lan:
+        *daemon_hosts, js_host = lan.hosts
+        homes = []
+        for host, name, own in zip(daemon_hosts, ("one", "two"), rows[:2], strict=True):
+            folder = prepare_folder(kit, tmp_path / name, name, to_csv_rows(own))
+            homes.append(make_target_home(folder, folder / "home", port=8786, interfaces="auto"))
+            daemon = Device(host, homes[-1].path)
+            daemon.start()
+            daemon.wait_until_up()
+        folder = prepare_folder(kit, tmp_path / "three", "three", to_csv_rows(rows[2]))
+        listen = ("--listen", f"{js_host.address}:8786")
+        with JavaScriptPeer(folder, *listen, start=js_host.popen) as js_peer:
+            for home in homes:
+                await_accuracy(home, [js_peer], pooled_score(kit, *rows))
+            assert len({event["with"] for event in js_peer.exchange_events("weights")}) == 2
 
 
 @pytest.mark.lan

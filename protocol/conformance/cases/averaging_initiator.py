@@ -29,7 +29,7 @@ from protocol.tensors import Arrays, Manifest, encode
 
 from ..case import Level, case
 from ..fixtures import STATISTICS, Kit
-from ..peer_test_harness import Trial, Wire
+from ..peer_test_harness import Chunk, Trial, Wire
 from ..verdicts import Failed
 from .exchange_fixtures import (
     ROWS,
@@ -191,6 +191,8 @@ def proposal_fields(t: Trial) -> None:
         "encoding": "f64",
         "weight": 1,
         "size": 88,
+        "plan": None,  # The partner does not advertise `plans` (SPEC 5.2.8).
+        "share": None,
     }
     for name, value in wanted.items():
         if getattr(message, name) != value:
@@ -254,6 +256,18 @@ def wrong_accept_size(t: Trial) -> None:
     exchange = start_responding(t)
     exchange.accept(size=80)
     expect_rejection(exchange.wire, exchange.proposal.xid)
+
+
+@case("5.2.5", "ACCEPT of statistics with a weight of 2", profile=EXCHANGE)
+def wrong_accept_weight(t: Trial) -> None:
+    exchange = start_responding(t)
+    exchange.accept(weight=2)
+    exchange.send()
+    answer = exchange.wire.expect_any(Aborted | Commit | Chunk, "ABORTED")
+    while isinstance(answer, Chunk):
+        answer = exchange.wire.expect_any(Aborted | Commit | Chunk, "ABORTED")
+    if isinstance(answer, Commit):
+        raise Failed("the target answers the weight 2 with COMMIT, not with ABORTED")
 
 
 @case("5.3.5", "a payload with NaN in answer", profile=EXCHANGE)

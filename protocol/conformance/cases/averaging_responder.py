@@ -53,7 +53,7 @@ class PartRule:
 
 
 PART_RULES: Final[list[PartRule]] = []
-"""The cases that `trained_parts.py` repeats for `weights` and `drift`."""
+"""The cases that `trained_parts.py` repeats for `weights`."""
 
 
 def part_case(clause: str, name: str) -> Callable[[PartScript], PartScript]:
@@ -126,7 +126,7 @@ def starters_compare(t: Trial) -> None:
 @part_case("5.2.7", "PROPOSE in a past epoch is refused with the current epoch")
 def past_epoch(t: Trial, now: ScriptedExchange) -> None:
     now.complete()
-    check_epoch_refused(now, Epoch(now.epoch.number - 1, now.me.peer))
+    check_epoch_refused(now, Epoch(max(now.epoch.number - 1, 0), now.me.peer))
 
 
 def _add_refused_case(what: str, reason: str, **changes: Any) -> None:
@@ -253,6 +253,7 @@ def _replace_value(place: int, value: float) -> Callable[[ScriptedExchange], byt
 
 _add_bad_payload_case("5.3.5", "a payload with NaN", _replace_value(3, float("nan")))
 _add_bad_payload_case("5.3.5", "a payload with infinity", _replace_value(10, float("inf")))
+_add_bad_payload_case("5.3.5", "a payload with negative infinity", _replace_value(2, -np.inf))
 _add_bad_payload_case(
     "5.4.1",
     "a payload that does not match the digest in PROPOSE",

@@ -94,6 +94,20 @@ def epoch_order(t: Trial) -> None:
                 ) from None
 
 
+@case("5.1.4", "the bound on epoch numbers follows the age of the task", profile=OWNER)
+def epoch_bound(t: Trial) -> None:
+    fixture = accept_task(t, ROWS, created=int(t.wall()) - 10**8)
+    exchange = fixture.make_exchange(fixture.part_spec(), t.kit.statistics(ROWS, starter=1.0))
+    bound = 10**8 + 86_400
+    exchange.epoch = Epoch(bound - 600, exchange.me.peer)
+    exchange.peek_state()
+    for number in (bound + 3600, 2**32 + 1, 2**53):
+        exchange.xid = t.kit.xid()
+        refusal = exchange.expect_refusal("epoch", epoch=number)
+        if refusal.epoch == number:
+            raise Failed(f"the target enters epoch {number}, although the bound is {bound}")
+
+
 @case("5.9.1", "cohorts compare as numbers", profile=OWNER)
 def cohort_order(t: Trial) -> None:
     cohort = start_new_task(t).abort()

@@ -67,6 +67,8 @@ class ScriptedExchange:
     ours: Arrays
     weight: int = 1
     patience_s: float = 0.0
+    their_weight: int = 1
+    """The weight in the tested peer's last ACCEPT."""
 
     @property
     def payload(self) -> bytes:
@@ -103,6 +105,7 @@ class ScriptedExchange:
                 lambda m: isinstance(m, Accept | Refuse) and m.xid == self.xid, "ACCEPT"
             )
             if isinstance(message, Accept):
+                self.their_weight = message.weight
                 return message
             if message.reason not in RETRYABLE_REASONS or self.trial.clock() > deadline:
                 raise Failed(f"the target refused: {message.reason}")

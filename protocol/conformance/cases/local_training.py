@@ -10,26 +10,24 @@ Each case adds one rule to those before it. The first failure therefore names th
 
 from __future__ import annotations
 
-from dataclasses import replace
 from functools import partial
 from typing import Final
 
 import numpy as np
 
-from protocol.messages import Aborted
 from protocol.tensors import Arrays
 
 from ..awkward_values import draw_table
 from ..case import Level, add_case, case
 from ..live_network import wait_until
 from ..peer_test_harness import Trial
-from ..reference_statistics import Floats, build_manifest, check_statistics, compute_statistics
+from ..reference_statistics import Floats, check_statistics, compute_result, compute_statistics
 from ..reference_training import ReferenceTrainer, Scale, split_weights, stack_weights
 from ..sample_tables import CLASSES, Table, describe_open_task, make_table
 from ..verdicts import Failed
 from .exchange_fixtures import ScriptedExchange, expect_rejection, fetch_arrays
 from .restarts.fixtures import restart_case, restart_target
-from .result_download import converge
+from .run_fixtures import ScriptedTrainer
 from .task_fixtures import OWNER, offer_task
 
 N_ROWS: Final = 300
@@ -49,13 +47,8 @@ class.
 PARTNER_TABLE: Final = make_table("partner", 30, CLASSES)
 """So few rows that the copies lie near the pooled mean, where no peer clips its gradient."""
 
-NEWCOMER_TABLE: Final = [{**row, "load": row["load"] + 2000.0} for row in PARTNER_TABLE]
-"""Rows that change the pooled mean and deviation considerably."""
-
 VARIED_TABLE: Final = draw_table("target", N_ROWS, CLASSES)
-"""Rows for the cases with two epochs. Between them, a peer may pass through the scale of its own
-rows, in which the columns of the copies are constant and lose their weights.
-"""
+"""Rows for the cases with two scalings, in which every column has to vary."""
 
 TOLERANCES: Final = {"f32": 1e-4, "int8": 0.1}
 """The accepted error in each encoding. In int8, the weights are rounded both before and after the
@@ -63,7 +56,7 @@ update, in steps of up to 0.04.
 """
 
 
-class TrainingProbe:
+class TrainingProbe(ScriptedTrainer):
     """A simulated partner that keeps a model of the tested peer's state in `expected`."""
 
     def __init__(
@@ -77,44 +70,38 @@ class TrainingProbe:
         # With varied rows, the penalty's effect would depend on how often a gradient is clipped.
         alpha = 0.0 if own is VARIED_TABLE else alpha
         fields = describe_open_task("logistic")
-        self.fixture = offer_task(t, **fields, alpha=alpha, encoding=encoding)
-        self.fixture.accept_table(own)
-        self.expected = ReferenceTrainer(self.fixture.task, own, self.begin_epoch(partner))
+        fixture = offer_task(t, **fields, alpha=alpha, encoding=encoding)
+        fixture.accept_table(own)
+        super().__init__(fixture, compute_statistics(fixture.task, partner))
+        self.n_rows = len(own)
+        self._tables = (own, partner)
+        self.expected = ReferenceTrainer(fixture.task, own, self.change_scale())
 
-    def begin_epoch(self, partner: Table) -> Scale:
-        """Average the statistics in a new epoch, and return the scale that they give."""
-        fixture = self.fixture
-        ours = compute_statistics(fixture.task, partner) | {"starter": np.array(1.0)}
-        exchange = fixture.make_exchange(fixture.part_spec(arrays=build_manifest(ours)), ours)
-        self.link, statistics = converge(fixture.trial, exchange)
-        return Scale.from_statistics(fixture.task, statistics)
+    def change_scale(self, shift: float = 0.0, stretch: float = 1.0) -> Scale:
+        """Announce the scaling of both sides' rows, and return it.
 
-    def prepare(self, ours: Floats, weight: int = 100) -> ScriptedExchange:
-        """Return an exchange of weights that has not been proposed yet."""
-        arrays = split_weights(ours)
-        about = self.fixture.part_spec(
-            "weights", build_manifest(arrays), self.fixture.task.encoding
-        )
-        xid = self.fixture.trial.kit.xid()
-        return replace(self.link, about=about, xid=xid, ours=arrays, weight=weight)
+        The column `load` is first stretched, and shifted by so many deviations. A peer may shrink
+        its weights if `stretch` grows by half (SPEC 7.9.3), or its rate after a large `shift`.
+        """
+        loads = [row["load"] for table in self._tables for row in table]
+        offset = (1.0 - stretch) * np.mean(loads) + shift * np.std(loads)
+        tables = [
+            [{**row, "load": stretch * row["load"] + offset} for row in table]
+            for table in self._tables
+        ]
+        statistics = compute_result(self.fixture.task, tables)
+        self.revise(statistics)
+        return Scale.from_statistics(self.fixture.task, statistics)
 
-    def prepare_drift(self) -> ScriptedExchange:
-        """Return an exchange of `drift` with a partner that has a third of the rows and h = 0."""
-        zeros = split_weights(np.zeros_like(self.read_weights()))
-        ours = {
-            "rows": np.array(N_ROWS / 3),
-            "starter": np.array(1.0),
-            "size": np.array(0.0),
-            **zeros,
-        }
-        about = self.fixture.part_spec("drift", build_manifest(ours), "f32")
-        return replace(self.link, about=about, xid=self.fixture.trial.kit.xid(), ours=ours)
+    def prepare_weights(self, ours: Floats, weight: int = 100) -> ScriptedExchange:
+        return self.prepare(split_weights(ours), weight)
 
     def read_weights(self) -> Floats:
-        return stack_weights(self.prepare(self.expected.weights).peek_state())
+        return stack_weights(self.prepare_weights(self.expected.weights).peek_state())
 
-    def exchange(self, weight: int = 100, *, is_echo: bool = False) -> None:
-        """Exchange weights, and advance `expected` to the end of the next local update.
+    def exchange(self, weight: int = 100, *, is_echo: bool = False) -> float:
+        """Exchange weights, advance `expected` to the end of the next local update, and return the
+        partner's share.
 
         An echo returns the tested peer's own weights, so its control variate stays the same. Any
         other exchange undoes its training, so that the next gradients are large.
@@ -123,25 +110,19 @@ class TrainingProbe:
         if not is_echo:
             pattern = np.sin(np.arange(ours.size) + self.expected.n_exchanges) + 0.5
             ours = pattern.reshape(ours.shape) - ours
-        exchange = self.prepare(ours, weight)
+        exchange = self.prepare_weights(ours, weight)
         offered, digest = exchange.swap()
         exchange.commit(digest)
         self.follow_exchange(exchange, offered, offered)
+        return weight / (weight + exchange.their_weight)
 
     def follow_exchange(self, exchange: ScriptedExchange, offered: Arrays, held: Arrays) -> None:
         """Advance `expected` from the `held` weights through an exchange and a local update."""
         self.expected.weights = stack_weights(held)
         difference = stack_weights(exchange.ours) - stack_weights(offered)
-        self.expected.apply_exchange(exchange.weight / (exchange.weight + N_ROWS) * difference)
+        share = exchange.weight / (exchange.weight + exchange.their_weight)
+        self.expected.apply_exchange(share * difference, exchange.their_weight / self.n_rows)
         self.expected.train()
-
-    def check_row_count(self, n_rows: int) -> None:
-        """Raise Failed unless the tested peer gives its weights the weight of so many rows."""
-        exchange = self.prepare(self.expected.weights)
-        weight = exchange.begin().weight
-        exchange.wire.send_messages(Aborted(xid=exchange.xid))
-        if weight != n_rows:
-            raise Failed(f"Accept.weight is {weight}, not {n_rows}")
 
     def check_first_weights(self) -> None:
         """Check the magnitude of the weights before any exchange, and adopt them as `expected`.
@@ -189,16 +170,11 @@ def check_int8_scale(found: Floats, expected: Floats) -> None:
 def int8_scale(t: Trial) -> None:
     probe = TrainingProbe(t, COMPLETE_COPIES, encoding="int8")
     for value in (-40.0, 80.0):
-        exchange = probe.prepare(np.full_like(probe.expected.weights, value), N_ROWS)
+        exchange = probe.prepare_weights(np.full_like(probe.expected.weights, value), N_ROWS)
         offered, digest = exchange.swap()
         exchange.commit(digest)
         probe.follow_exchange(exchange, offered, offered)
         check_int8_scale(probe.read_weights(), probe.expected.weights)
-
-
-@case("5.2.5", "the weight of `weights` is the number of rows", profile=OWNER)
-def weight_counts_rows(t: Trial) -> None:
-    TrainingProbe(t).check_row_count(N_ROWS)
 
 
 def check_layout(encoding: str, t: Trial) -> None:
@@ -226,20 +202,22 @@ for _encoding in TOLERANCES:
 def weighted_mean(t: Trial) -> None:
     # The control variate enlarges both moves by the same factor.
     moves = []
+    shares = []
     for weight in (N_ROWS // 99, N_ROWS):
         probe = TrainingProbe(t)
-        probe.exchange(weight=weight)
+        probe.exchange(is_echo=True)  # A peer may offer less weight in its first exchange.
+        shares.append(probe.exchange(weight=weight))
         moves.append(probe.read_weights()[-1].mean())
-    if not np.isclose(moves[1], 50.5 * moves[0], rtol=0.05):
+    if not np.isclose(moves[1] * shares[0], moves[0] * shares[1], rtol=0.05):
         raise Failed(
-            f"partners with shares of 1/101 and 1/2 move the intercepts by {moves[0]:.4g} and {moves[1]:.4g}, not in the ratio 1 : 50.5"
+            f"partners with shares of {shares[0]:.3g} and {shares[1]:.3g} move the intercepts by {moves[0]:.4g} and {moves[1]:.4g}, not in the same ratio"
         )
 
 
 @case("7.4.1", "weights of a norm above 10,000 are refused", profile=OWNER, level=Level.SHOULD)
 def implausible_weights(t: Trial) -> None:
     probe = TrainingProbe(t)
-    exchange = probe.prepare(probe.expected.weights + 2200.0)
+    exchange = probe.prepare_weights(probe.expected.weights + 2200.0)
     exchange.swap()
     expect_rejection(exchange.wire, exchange.xid)
 
@@ -301,14 +279,15 @@ def batches_cover_rows(t: Trial) -> None:
 
 
 def check_table_is_learned(probe: TrainingProbe, table: Table) -> None:
-    """Let the tested peer train alone, and check that it classifies and counts all rows."""
+    """Let the tested peer train alone in a new run, and check that it classifies all rows."""
+    probe.run += 2  # The peer may itself begin a run for its lost rows (SPEC 7.9.8).
+    probe.change_scale()
     for _ in range(3):
         probe.exchange(is_echo=True)
     model = ReferenceTrainer(probe.fixture.task, table, probe.expected.scale)
     model.weights = probe.read_weights()
     if n_wrong := (model.predict() != model.labels).sum():
         raise Failed(f"{n_wrong} of the target's own {len(table)} rows get the wrong class")
-    probe.check_row_count(len(table))
 
 
 @case(
@@ -320,6 +299,7 @@ def check_table_is_learned(probe: TrainingProbe, table: Table) -> None:
 )
 def running_average(t: Trial) -> None:
     probe = TrainingProbe(t)
+    probe.exchange(is_echo=True)  # A peer may start its average from the first exchange.
     for _ in range(3):
         probe.exchange()
     arrays = split_weights(probe.expected.average)
@@ -364,33 +344,6 @@ def control_variate_rescaled(t: Trial) -> None:
     probe = TrainingProbe(t, VARIED_TABLE)
     probe.exchange()
     probe.read_weights()  # The local update must be complete before the scale changes.
-    probe.expected.rescale(probe.begin_epoch(NEWCOMER_TABLE))
+    probe.expected.rescale(probe.change_scale(shift=-1.0, stretch=1.4))
     probe.exchange(is_echo=True)
     check_class_means(probe.read_weights(), probe.expected.weights, "after a local update")
-
-
-def drift_subtracted(t: Trial, *, is_restarted: bool = False) -> None:
-    probe = TrainingProbe(t, VARIED_TABLE)
-    probe.exchange()
-    probe.begin_epoch(PARTNER_TABLE)
-    # The partner of that exchange has gone.
-    _, state = converge(t, probe.prepare_drift())
-    if is_restarted:
-        restart_target(t)
-        probe.link.wire = t.handshake(probe.link.me)
-    # The same quotient must not be subtracted again.
-    converge(t, replace(probe.prepare_drift(), ours=state))
-    probe.expected.control = probe.expected.control / 4
-    probe.exchange(is_echo=True)
-    check_class_means(probe.read_weights(), probe.expected.weights, "after a local update")
-
-
-add_case(
-    "7.5.8",
-    "the converged `drift` is subtracted from the control variate",
-    drift_subtracted,
-    profile=OWNER,
-)
-restart_case("7.5.8", "after a restart: the converged `drift` has been subtracted exactly once")(
-    partial(drift_subtracted, is_restarted=True)
-)

@@ -8,21 +8,24 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from protocol.messages import Aborted, Done, Ping, Pong, Propose, Records, Resolve
+from protocol.messages import Aborted, Commit, Done, Ping, Pong, Propose, Records, Resolve
 
 from ..case import Level, case
 from ..fixtures import ROWS, Kit
 from ..peer_test_harness import Trial
 from ..verdicts import Failed, Hung
 from .averaging_initiator import PATIENCE_S, AnsweredProposal
-from .data_changes_and_leaving import accept_and_exchange
-from .exchange_fixtures import POLL_S, ScriptedExchange, check_arrays_close
+from .data_changes_and_leaving import MORE_ROWS, accept_and_exchange, replace_rows, wait_for_state
+from .exchange_fixtures import POLL_S, ScriptedExchange, check_arrays_close, mix_states
 from .restarts.fixtures import restart_case, restart_target
 from .result_download import wait_for_message
 from .task_fixtures import OWNER, announce_task
 
 MAX_PROPOSALS: Final = 40
 """A uniform choice leaves out one of three neighbours so often in one of 3.7 million runs."""
+
+N_INITIATORS: Final = 70
+"""More initiators than a peer with a list of the last 64 exchanges would remember."""
 
 
 def await_proposal(partner: ScriptedExchange) -> AnsweredProposal:
@@ -64,6 +67,35 @@ def resolve_doubt(
     wire.send_messages(outcome, Ping())
     wait_for_message(wire, lambda message: isinstance(message, Pong), "PONG", PATIENCE_S)
     wire.link.close()
+
+
+@case("5.2.1", "rows that change during an exchange do not change its update", profile=OWNER)
+def payload_is_kept(t: Trial) -> None:
+    fixture, exchange, _ = accept_and_exchange(t)
+    answer = await_proposal(exchange)
+    answer.accept()
+    state = answer.receive_state()
+    fixture.accept(MORE_ROWS)
+    answer.send()
+    # A peer may also give the exchange up, and a slow one has to (SPEC 5.6.3).
+    if isinstance(answer.wire.expect_any(Commit | Aborted, "COMMIT"), Commit):
+        answer.wire.deliver(Done(answer.proposal.xid))
+        state = mix_states(answer.ours, state)
+    answer.wire.link.close()
+    wait_for_state(exchange, replace_rows(state, MORE_ROWS), "after the exchange")
+
+
+@case(
+    "5.4.7", "the exchanges of 70 initiators are all remembered", profile=OWNER, varies_setting=True
+)
+def many_initiators(t: Trial) -> None:
+    _, first, _ = accept_and_exchange(t)
+    for _ in range(N_INITIATORS - 1):
+        later = first.connect_new_peer()
+        later.complete()
+        later.wire.link.close()
+    first.wire = t.handshake(first.me)
+    first.expect_resolve_done()
 
 
 @case("5.6.1", "proposals cross with those of a lower and of a higher peer id", profile=OWNER)

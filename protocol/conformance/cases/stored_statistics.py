@@ -10,10 +10,7 @@ from functools import partial
 from hashlib import sha256
 from operator import attrgetter
 
-import numpy as np
-
 from protocol.cards.task_requirements import STORED_STATISTICS
-from protocol.cards.tasks import Target
 from protocol.exchange import Epoch
 from protocol.membership.identity import Identity, PeerId
 from protocol.messages import Fetch, Result
@@ -39,7 +36,6 @@ from ..live_network import wait_until
 from ..peer_test_harness import Trial, Wire
 from ..reference_statistics import build_manifest
 from ..verdicts import Failed
-from . import weight_averaging
 from .exchange_fixtures import READY_S, check_arrays_close, decode_payload, request_result
 from .exchange_fixtures import ROWS as OURS
 from .restarts.fixtures import restart_case, restart_target
@@ -226,31 +222,6 @@ case("19.1.4", "a restricted card prevents a merge, and a withdrawn one does not
 case("19.1.4", "64 shared cards are merged, and 65 are not", profile=OWNER, varies_setting=True)(
     partial(check_merge_is_prevented, n_shared=MAX_CONTRIBUTORS, is_restricted=False)
 )
-
-
-@case("19.1.4", "the weights follow each new merge, also into a lower epoch", profile=OWNER)
-def weights_follow_merges(t: Trial) -> None:
-    wire = t.handshake(needs=(STORED_STATISTICS,))
-    fixture = accept_task(
-        t,
-        weight_averaging.ROWS,
-        model="logistic",
-        target=Target("y", weight_averaging.CLASSES),
-        stores_statistics=True,
-        needs=(STORED_STATISTICS,),
-    )
-    about = fixture.part_spec("weights", weight_averaging.WEIGHTS, fixture.task.encoding)
-    exchange = fixture.make_exchange(about, weight_averaging.ZERO_WEIGHTS)
-    expect_index(wire, fixture)
-    # All cards have the same number, so the starters decide the order of the epochs, at random.
-    highest = exchange.epoch = Epoch(0, exchange.me.peer)
-    while exchange.epoch >= highest:
-        highest = exchange.epoch
-        statistics = weight_averaging.compute_statistics(weight_averaging.NEARBY)
-        signer = offer_statistics(t, fixture, wire, statistics | {"starter": np.array(0.0)})
-        exchange.epoch = compute_merge_epoch(wait_for_index(wire, fixture, signer.peer))
-        exchange.peek_state()
-        exchange.wire.expect_alive()  # The next merge must not overtake the end of this exchange.
 
 
 @case("19.2.1", "malformed messages about stored statistics are skipped", profile=OWNER)

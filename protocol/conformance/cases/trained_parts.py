@@ -1,4 +1,4 @@
-"""Cases that apply the rules of exchanges (SPEC 5.1 to 5.6) to the parts `weights` and `drift`.
+"""Cases that apply the rules of exchanges (SPEC 5.1 to 5.6) to the part `weights`.
 
 COMMIT, DONE and RESOLVE name no part, so a peer can get them right for `statistics` alone.
 """
@@ -17,13 +17,12 @@ from protocol.tensors import Arrays
 
 from ..case import case
 from ..peer_test_harness import Trial
-from ..reference_statistics import check_statistics
 from ..reference_training import stack_weights
 from ..verdicts import Failed
 from .averaging_responder import PART_RULES, PartRule, check_unchanged
 from .data_changes_and_leaving import check_not_contributing
-from .exchange_fixtures import expect_rejection, mix_states
-from .local_training import COPIES, N_ROWS, PARTNER_TABLE, TOLERANCES, VARIED_TABLE, TrainingProbe
+from .exchange_fixtures import expect_rejection
+from .local_training import TOLERANCES, TrainingProbe
 from .restarts.fixtures import RESTART, restart_target
 from .several_partners import await_proposal, resolve_doubt
 from .task_fixtures import OWNER
@@ -32,25 +31,18 @@ TOLERANCE: Final = TOLERANCES["f32"]
 
 
 class PartProbe:
-    """A task on which the tested peer has trained, and an unproposed `exchange` of one part."""
+    """A task on which the tested peer has trained, and an unproposed `exchange` of its weights."""
 
-    def __init__(self, t: Trial, part: str) -> None:
-        self.training = TrainingProbe(t, COPIES if part == "weights" else VARIED_TABLE)
+    def __init__(self, t: Trial) -> None:
+        self.training = TrainingProbe(t)
         # From its first exchange on, a peer trains only after an exchange.
         self.training.exchange()
-        self.exchange = self.training.prepare(1.0 - self.training.read_weights())
-        if part == "drift":
-            # The control variate enters `drift` only in the next epoch (SPEC 7.5.7).
-            self.training.begin_epoch(PARTNER_TABLE)
-            self.exchange = self.training.prepare_drift()
+        self.exchange = self.training.prepare_weights(1.0 - self.training.read_weights())
 
     def check_applied(self, offered: Arrays, held: Arrays) -> None:
         """Check that the tested peer has applied the exchange once to the state that it `held`."""
         exchange = self.exchange
         found = exchange.peek_as_new_peer()
-        if exchange.about.part == "drift":
-            check_statistics(found, mix_states(exchange.ours, offered), "after DONE", TOLERANCE)
-            return
         self.training.follow_exchange(exchange, offered, held)
         model = self.training.expected
         # Local updates need not be durable, so a peer may run one more when it starts.
@@ -64,23 +56,16 @@ class PartProbe:
 ProbeScript = Callable[[Trial, PartProbe], None]
 
 
-def add_part_cases(clause: str, name: str, script: ProbeScript, profile: str = OWNER) -> None:
-    """Register a case for each trained part."""
+def add_weights_case(clause: str, name: str, script: ProbeScript, profile: str = OWNER) -> None:
+    """Register a case that runs a script on the weights of a new task."""
 
-    def run(part: str, t: Trial) -> None:
-        probe = PartProbe(t, part)
+    @case(
+        clause, f"weights: {name}", profile=profile, is_last=profile == RESTART, needs_training=True
+    )
+    def run(t: Trial) -> None:
+        probe = PartProbe(t)
         script(t, probe)
         probe.training.fixture.erase()  # A record has room for only 32 tasks.
-
-    for part in ("weights", "drift"):
-        register = case(
-            clause,
-            f"{part}: {name}",
-            profile=profile,
-            is_last=profile == RESTART,
-            needs_training=True,
-        )
-        register(partial(run, part))
 
 
 def follow_rule(rule: PartRule, t: Trial, probe: PartProbe) -> None:
@@ -97,7 +82,8 @@ def refuse_nan(t: Trial, probe: PartProbe) -> None:
 
 def leave_epoch(t: Trial, probe: PartProbe) -> None:
     _, digest = probe.exchange.swap()
-    probe.training.begin_epoch(PARTNER_TABLE)
+    probe.training.link = probe.training.link.connect_new_peer()
+    probe.training.change_scale()
     probe.training.read_weights()
     probe.exchange.expect_commit_aborted(digest)
 
@@ -129,9 +115,7 @@ def interrupt_initiator(
     outcome: type[Done | Aborted], t: Trial, probe: PartProbe, *, is_crash: bool = False
 ) -> None:
     answer = await_proposal(probe.exchange)
-    weight = N_ROWS if answer.proposal.part == "weights" else 1
-    if answer.proposal.weight != weight:
-        raise Failed(f"Propose.weight is {answer.proposal.weight}, not {weight}")
+    probe.exchange.their_weight = answer.proposal.weight
     offered = answer.run_until_commit()
     answer.wire.link.close()
     if is_crash:
@@ -146,21 +130,21 @@ def interrupt_initiator(
 
 
 for _rule in PART_RULES:
-    add_part_cases(_rule.clause, _rule.name, partial(follow_rule, _rule))
-add_part_cases("5.3.5", "a payload whose last number is NaN", refuse_nan)
-add_part_cases("5.4.4", "COMMIT after the target has entered a higher epoch", leave_epoch)
-add_part_cases("5.6.2", "nothing is exchanged after the owner has left the task", leave_task)
-add_part_cases("5.4.8", "an initiator in doubt applies DONE", partial(interrupt_initiator, Done))
-add_part_cases(
+    add_weights_case(_rule.clause, _rule.name, partial(follow_rule, _rule))
+add_weights_case("5.3.5", "a payload whose last number is NaN", refuse_nan)
+add_weights_case("5.4.4", "COMMIT after the target has entered a higher epoch", leave_epoch)
+add_weights_case("5.6.2", "nothing is exchanged after the owner has left the task", leave_task)
+add_weights_case("5.4.8", "an initiator in doubt applies DONE", partial(interrupt_initiator, Done))
+add_weights_case(
     "5.4.9", "an initiator in doubt obeys ABORTED", partial(interrupt_initiator, Aborted)
 )
-add_part_cases(
+add_weights_case(
     "5.4.5",
     "a responder that crashes after DONE keeps its update and the xid",
     crash_responder,
     RESTART,
 )
-add_part_cases(
+add_weights_case(
     "5.5.1",
     "an initiator that crashes after COMMIT resolves the exchange and applies its update",
     partial(interrupt_initiator, Done, is_crash=True),

@@ -1,5 +1,4 @@
-"""Cases for the quantization, scaling and initialization of weights and for control variates
-(SPEC 5.3.7, 7.5).
+"""Cases for the quantization, scaling and initialization of weights (SPEC 5.3.7, 7.5).
 
 A tested peer trains only between exchanges (SPEC 7.5.3), so the weights sent in one exchange
 determine those it sends in the next.
@@ -9,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 import numpy as np
@@ -19,10 +17,10 @@ from protocol.tensors import Array, Arrays
 
 from ..case import case
 from ..peer_test_harness import Trial
-from ..reference_training import CONTROL_GAIN, Scale
+from ..reference_training import Scale
 from ..verdicts import Failed
-from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, expect_rejection
-from .result_download import converge
+from .exchange_fixtures import ScriptedExchange, expect_rejection
+from .run_fixtures import ScriptedTrainer
 from .task_fixtures import OWNER, TaskFixture, accept_task, make_manifest
 
 CLASSES: Final = ("oak", "ash", "elm")
@@ -38,13 +36,10 @@ ROWS: Final = (
 """The target's training rows."""
 
 NEARBY: Final = ((0.0, 1.0, "oak"), (1.0, -1.0, "ash"), (-1.0, 2.0, "elm"))
-FAR_AWAY: Final = tuple((20.0 + 5.0 * a, -3.0 * b, y) for a, b, y in NEARBY)
-"""Rows for simulated peers. The two sets produce different feature scales."""
+"""The rows whose statistics are the first scaling."""
 
 STATISTICS: Final = make_manifest(rows=(), starter=(), counts=(3,), sums=(2,), squares=(2,))
-WEIGHTS: Final = make_manifest(coef=(2, 3), intercept=(3,))
-DRIFT: Final = make_manifest(rows=(), starter=(), size=(), coef=(2, 3), intercept=(3,))
-"""Manifests for a `logistic` task with these columns and classes (SPEC 7.3.2, 7.5.10, 7.5.6)."""
+"""The manifest for a `logistic` task with these columns and classes (SPEC 7.3.2)."""
 
 ZERO_WEIGHTS: Final[Arrays] = {"coef": np.zeros((2, 3)), "intercept": np.zeros(3)}
 
@@ -58,53 +53,11 @@ def compute_statistics(rows: Iterable[tuple[float, float, str]]) -> dict[str, Ar
     counts = np.array([float(classes.count(name)) for name in CLASSES])
     return {
         "rows": np.array(float(len(z))),
-        "starter": np.array(1.0),
+        "starter": np.array(0.5),
         "counts": counts,
         "sums": z.sum(0),
         "squares": (z**2).sum(0),
     }
-
-
-@dataclass(frozen=True, slots=True)
-class TrainingSetup:
-    """A test task on which the tested peer is ready for gradient training, with the feature
-    standardization that the peers agreed on.
-    """
-
-    fixture: TaskFixture
-    scale: Scale
-    statistics_exchange: ScriptedExchange
-    """The exchange through which the statistics converged."""
-
-    def exchange(self, **ours: Any) -> ScriptedExchange:
-        """Prepare an exchange that averages model weights with the tested peer.
-
-        The simulated peer's weights are zero unless given in `ours`.
-        """
-        about = self.fixture.part_spec("weights", WEIGHTS, self.fixture.task.encoding)
-        return self.fixture.make_exchange(
-            about, {**ZERO_WEIGHTS, **ours}, epoch=self.statistics_exchange.epoch, weight=3
-        )
-
-    def weights(self) -> Arrays:
-        """Read the tested peer's weights without changing them."""
-        return self.exchange().peek_state()
-
-    def drift(self) -> Arrays:
-        """Read the tested peer's running average of control variates (gradient corrections for
-        non-IID data) without changing it.
-        """
-        zeros = {
-            "rows": np.array(3.0),
-            "starter": np.zeros(()),
-            "size": np.zeros(()),
-            **ZERO_WEIGHTS,
-        }
-        return self.fixture.make_exchange(
-            self.fixture.part_spec("drift", DRIFT, "f32"),
-            zeros,
-            epoch=self.statistics_exchange.epoch,
-        ).peek_state()
 
 
 def accept_logistic_task(t: Trial, encoding: str = "f32") -> TaskFixture:
@@ -112,23 +65,16 @@ def accept_logistic_task(t: Trial, encoding: str = "f32") -> TaskFixture:
     return accept_task(t, ROWS, model="logistic", target=target, alpha=0.01, encoding=encoding)
 
 
-def set_up_training(
-    t: Trial,
-    rows: Iterable[tuple[float, float, str]] = NEARBY,
-    given: TaskFixture | None = None,
-    encoding: str = "f32",
-) -> TrainingSetup:
-    """Prepare the tested peer for gradient training by averaging feature statistics with it until
-    they converge.
+def set_up_training(t: Trial, encoding: str = "f32") -> ScriptedTrainer:
+    """Make the tested peer accept a `logistic` task, and give it the scaling of `NEARBY`."""
+    trainer = ScriptedTrainer(accept_logistic_task(t, encoding), compute_statistics(NEARBY))
+    trainer.revise(compute_statistics(NEARBY))
+    return trainer
 
-    The simulated partner holds `rows`. The task is `given`, or else a new logistic regression task.
-    Return the task with the resulting feature scaling.
-    """
-    given = given or accept_logistic_task(t, encoding)
-    exchange, state = converge(
-        t, given.make_exchange(given.part_spec(arrays=STATISTICS), compute_statistics(rows))
-    )
-    return TrainingSetup(given, Scale.from_statistics(given.task, state), exchange)
+
+def prepare_exchange(trainer: ScriptedTrainer, **ours: Any) -> ScriptedExchange:
+    """Return an exchange of weights, in which the partner's are zero unless given in `ours`."""
+    return trainer.prepare({**ZERO_WEIGHTS, **ours}, len(NEARBY))
 
 
 def check_relatively_close(found: Arrays, wanted: Arrays, what: str) -> None:
@@ -145,7 +91,7 @@ def check_relatively_close(found: Arrays, wanted: Arrays, what: str) -> None:
 
 @case("5.3.7", "int8 weights use stochastic rounding within one step", profile=OWNER)
 def stochastic_rounding(t: Trial) -> None:
-    exchange = set_up_training(t, encoding="int8").exchange()
+    exchange = prepare_exchange(set_up_training(t, "int8"))
     found = [exchange.peek_state() for _ in range(30)]
     for name in ("coef", "intercept"):
         offered = np.array([offer[name] for offer in found])
@@ -157,13 +103,23 @@ def stochastic_rounding(t: Trial) -> None:
             raise Failed("the weights are rounded in the same way each time")
 
 
+@case("5.3.7", "the largest int8 weight needs at least 100 steps", profile=OWNER)
+def int8_precision(t: Trial) -> None:
+    exchange = prepare_exchange(set_up_training(t, "int8"))
+    size = exchange.propose().size
+    payload = exchange.wire.receive_payload(exchange.xid, size)
+    steps = np.frombuffer(payload, np.int8, count=ZERO_WEIGHTS["coef"].size, offset=4)
+    if (largest := np.abs(steps).max()) < 100:
+        raise Failed(f"the largest coefficient has {largest} steps, not 100 to 127")
+
+
 def _add_invalid_int8_case(what: str, place: int, replacement: bytes) -> None:
     """Register a conformance test that corrupts int8 weights at byte offset `place` and expects the
     tested peer to abort averaging.
     """
 
     def run(t: Trial) -> None:
-        exchange = set_up_training(t, encoding="int8").exchange(coef=np.ones((2, 3)))
+        exchange = prepare_exchange(set_up_training(t, "int8"), coef=np.ones((2, 3)))
         payload = (
             exchange.payload[:place] + replacement + exchange.payload[place + len(replacement) :]
         )
@@ -177,6 +133,7 @@ def _add_invalid_int8_case(what: str, place: int, replacement: bytes) -> None:
 _add_invalid_int8_case("the byte −128", 4, b"\x80")
 _add_invalid_int8_case("a scale below 0", 0, np.array(-0.01, "<f4").tobytes())
 _add_invalid_int8_case("a scale that is NaN", 0, np.array(np.nan, "<f4").tobytes())
+_add_invalid_int8_case("an infinite scale", 0, np.array(np.inf, "<f4").tobytes())
 
 
 # Feature scaling.
@@ -184,34 +141,23 @@ _add_invalid_int8_case("a scale that is NaN", 0, np.array(np.nan, "<f4").tobytes
 
 @case("7.5.5", "new statistics rescale the weights without changing predictions", profile=OWNER)
 def weights_rescaled(t: Trial) -> None:
-    before = set_up_training(t)
-    first = before.exchange()
+    trainer = set_up_training(t)
     # After its first exchange, the target stops its initial local updates and trains only after
     # exchanges.
-    first.commit(first.swap()[1])
-    weights = before.weights()
-    after = set_up_training(t, FAR_AWAY, before.fixture)
-    was, now = before.scale, after.scale
+    prepare_exchange(trainer).complete()
+    weights = prepare_exchange(trainer).peek_state()
+    # No column becomes wider by half, for which a peer may shrink its weights (SPEC 7.9.3).
+    moved = compute_statistics((20.0 + a / 5, -1.25 * b, y) for a, b, y in NEARBY)
+    trainer.revise(moved)
+    was = Scale.from_statistics(trainer.fixture.task, compute_statistics(NEARBY))
+    now = Scale.from_statistics(trainer.fixture.task, moved)
     shift = (now.mean - was.mean) * was.factor
     coef = weights["coef"] * (was.factor / now.factor)[:, None]
     check_relatively_close(
-        after.weights(),
+        prepare_exchange(trainer).peek_state(),
         {"coef": coef, "intercept": weights["intercept"] + shift @ weights["coef"]},
         "in another scale",
     )
-
-
-@case("7.5.5", "the feature scale stays fixed within an epoch", profile=OWNER)
-def scale_fixed_within_epoch(t: Trial) -> None:
-    setup = set_up_training(t)
-    weights = setup.weights()
-    newcomer = setup.fixture.make_exchange(
-        setup.statistics_exchange.about,
-        compute_statistics(FAR_AWAY) | {"starter": np.array(0.0)},
-        epoch=setup.statistics_exchange.epoch,
-    )
-    converge(t, newcomer)
-    check_relatively_close(setup.weights(), weights, "after the average has moved")
 
 
 # Initialization.
@@ -235,21 +181,16 @@ def make_mlp_exchange(t: Trial, rows: Sequence[tuple[float, float, float]]) -> S
     )
     z = np.array(rows)
     sums, squares = z.sum(0), (z**2).sum(0)
-    state = {
+    statistics = {
         "rows": np.array(float(len(z))),
-        "starter": np.array(1.0),
+        "starter": np.array(0.5),
         "sums": sums[:2],
         "squares": squares[:2],
-        "target": [sums[2], squares[2]],
+        "target": np.array([sums[2], squares[2]]),
     }
-    arrays = make_manifest(rows=(), starter=(), sums=(2,), squares=(2,), target=(2,))
-    exchange, _ = converge(t, fixture.make_exchange(fixture.part_spec(arrays=arrays), state))
-    return fixture.make_exchange(
-        fixture.part_spec("weights", NETWORK, "f32"),
-        ZERO_MLP_WEIGHTS,
-        epoch=exchange.epoch,
-        weight=len(z),
-    )
+    trainer = ScriptedTrainer(fixture, statistics)
+    trainer.revise(statistics)
+    return trainer.prepare(ZERO_MLP_WEIGHTS, len(z))
 
 
 def initial_coefficients(name: str, shape: tuple[int, int], variance: float) -> Any:
@@ -263,7 +204,7 @@ def initial_coefficients(name: str, shape: tuple[int, int], variance: float) -> 
 
 @case("7.5.10", "no hidden layer: coef and intercept", profile=OWNER)
 def one_layer(t: Trial) -> None:
-    set_up_training(t).exchange().propose()
+    prepare_exchange(set_up_training(t)).propose()
 
 
 @case(
@@ -287,58 +228,3 @@ def deterministic_initialization(t: Trial) -> None:
         wanted | {f"intercept{k}": np.zeros(n) for k, n in (("", 4), (2, 3), (3, 1))},
         "at first",
     )
-
-
-# Drift correction.
-
-
-def build_control_variate(t: Trial) -> tuple[TrainingSetup, Arrays]:
-    """Give the tested peer a nonzero control variate (gradient correction) by averaging weights
-    once and then restarting averaging.
-
-    Return the new training setup and the control variate that it should now have.
-    """
-    first = set_up_training(t)
-    exchange = first.exchange(coef=np.array([[1.0, -1.0, 0.5], [0.0, 2.0, -2.0]]))
-    theirs, digest = exchange.swap()
-    exchange.commit(digest)
-    share = exchange.weight / (exchange.weight + len(ROWS))
-    control = {name: CONTROL_GAIN * share * (exchange.ours[name] - theirs[name]) for name in theirs}
-    return set_up_training(t, given=first.fixture), control
-
-
-def expected_drift(rows: int, control: Arrays) -> dict[str, Array]:
-    """Return the arrays that a peer should contribute when control variates (gradient corrections)
-    are averaged.
-
-    They are its row count `rows`, and each array of its control variate `control` multiplied by
-    that count.
-    """
-    return {
-        "rows": np.array(float(rows)),
-        **{name: rows * value for name, value in control.items()},
-    }
-
-
-@case(
-    "7.5.7",
-    "in a new epoch, `drift` restarts from the target's weighted control variate",
-    profile=OWNER,
-)
-def drift_restarts(t: Trial) -> None:
-    setup, control = build_control_variate(t)
-    wanted = expected_drift(len(ROWS), control)
-    size = np.sqrt(sum(float((value**2).sum()) for name, value in wanted.items() if name != "rows"))
-    check_relatively_close(setup.drift(), wanted | {"size": np.array(size)}, "in the next epoch")
-
-
-@case("7.5.8", "added rows increase `drift` in proportion to the control variate", profile=OWNER)
-def drift_tracks_rows(t: Trial) -> None:
-    setup, control = build_control_variate(t)
-    setup.drift()
-    more = (*ROWS, *ROWS[:3])
-    setup.fixture.accept(more)
-    deadline = t.clock() + READY_S
-    while float((found := setup.drift())["rows"]) != len(more) and t.clock() < deadline:
-        setup.statistics_exchange.wire.pause(POLL_S)
-    check_relatively_close(found, expected_drift(len(more), control), "after adding rows")

@@ -214,6 +214,7 @@ OTHER_FIELDS = {
     *("epsilon", "min_version", "clusters", "prunes_clusters", "cluster_names", "extra_targets"),
     "optional_columns",
     # These are the payload of another setting, or concern membership and not a task.
+    "scaling",
     *("source", "texts", "values", "starter", "account", "offer"),
     *("inviter_key", "authority", "certificate"),
 }

@@ -14,10 +14,9 @@ MERGING, TENSORS, CANDIDATES = (
     "protocol/tensors.py",
     "peer/discovery/discovered_peers.py",
 )
-DATASET, WEIGHTS, DRIFT = (
+DATASET, WEIGHTS = (
     "peer/tabular/encoding/feature_builder.py",
     "peer/core/gossip/state/weights.py",
-    "peer/core/gossip/state/control_variate_correction.py",
 )
 LAYERS, MAKING = "peer/learning/learners/layers.py", "peer/tabular/encoding/encoders.py"
 
@@ -157,16 +156,6 @@ LEARNING = (
         "        self.weights = gossip_sgd.rescale_weights(task, self.weights, before, after)\n        self.average = gossip_sgd.rescale_weights(task, self.average, before, after)\n",
         "",
         ("7.5.5",),
-    ),
-    Mutant(
-        "keeps-drift-across-epochs",
-        DRIFT,
-        "rows == 0 or self._epoch == epoch:",
-        "rows == 0 or self.own:",
-        ("7.5.7",),
-    ),
-    Mutant(
-        "drift-ignores-added-rows", DRIFT, "value + added_rows * uncentred[n]", "value", ("7.5.8",)
     ),
     Mutant(
         "intercepts-first",

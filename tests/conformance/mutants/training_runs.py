@@ -20,11 +20,7 @@ TRAINING_RUN_MUTANTS = (
         ("7.9.4",),
     ),
     Mutant(
-        "ignores-older-partners",
-        SYNC,
-        "Contributor(link.peer, sequence, True)",
-        "Contributor(link.peer, sequence, False)",
-        ("7.9.9",),
+        "loses-classes-in-a-revision", SYNC, "if filled is not statistics:", "if False:", ("7.9.3",)
     ),
     Mutant(
         "departure-keeps-run",

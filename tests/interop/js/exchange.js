@@ -1,7 +1,7 @@
 // Atomic pairwise averaging of one part of a task (SPEC 5.2 to 5.6). This module opens no sockets and reads no clock.
 //
 // Both peers apply opposite updates or neither does. The responder's durable write is the commit point. An initiator that has sent COMMIT
-// persists its update in `doubts` until DONE or ABORTED arrives. Subclasses in gossip_statistics.js, weights.js and drift.js define the
+// persists its update in `doubts` until DONE or ABORTED arrives. Subclasses in gossip_statistics.js and weights.js define the
 // state, when it may be exchanged, and the side effects of an update.
 
 import { randomBytes } from "node:crypto";
@@ -39,13 +39,16 @@ export class ExchangePart {
     this.size = payloadSize(manifest, encoding);
     this.epoch = saved?.epoch ?? { number: 0, starter: this.peer.me };
     this.state = saved && stateFromHex(saved.state);
-    this.doubts = new Map(saved?.doubts.map(([xid, partner, delta]) => [xid, { partner, delta: stateFromHex(delta) }]));
+    this.doubts = new Map();
+    for (const [xid, partner, delta, correction] of saved?.doubts ?? []) {
+      this.doubts.set(xid, { partner, delta: stateFromHex(delta), correction: stateFromHex(correction) });
+    }
     this.remembered = new Map(saved?.remembered);
   }
 
   /** Return the durable state as a JSON-compatible object. */
   serialize() {
-    const doubts = [...this.doubts].map(([xid, { partner, delta }]) => [xid, partner, stateToHex(delta)]);
+    const doubts = [...this.doubts].map(([xid, { partner, delta, correction }]) => [xid, partner, stateToHex(delta), stateToHex(correction)]);
     return { epoch: this.epoch, state: stateToHex(this.state), doubts, remembered: [...this.remembered] };
   }
 
@@ -58,6 +61,23 @@ export class ExchangePart {
   /** True if the part has new state to exchange. */
   get isReady() {
     return true;
+  }
+
+  /** True unless the part is in its first epoch, in which nothing is exchanged (5.1.5). */
+  get hasRunningEpoch() {
+    return this.epoch.number > 0;
+  }
+
+  acceptsPartner(_connection) {
+    return true;
+  }
+
+  /** Send whatever a partner has to know before it receives this peer's state. */
+  beforePayload(_connection) {}
+
+  /** Return further numbers that are stored and applied together with an update. */
+  computeCorrection(_delta) {
+    return new Float64Array();
   }
 
   /** Handle the epoch that another peer reports. */
@@ -73,15 +93,20 @@ export class ExchangePart {
     return true;
   }
 
-  /** Handle an update that has just been applied. The caller persists the state afterwards. */
-  onUpdate(_delta, _partner) {}
+  /** Handle an update {delta, correction, partner} that has just been applied. The caller persists the state afterwards. */
+  onUpdate(_update) {}
 
   // Methods for both roles.
 
-  /** Abort the active exchange and discard all in-doubt updates (5.6.2). */
-  leave() {
+  /** Abort the active exchange. If COMMIT was sent, it stays in doubt. */
+  interrupt() {
     if (this.exchange && this.exchange.state !== "COMMITTING") this.exchange.connection.send("Aborted", { xid: this.exchange.xid });
     this.#release();
+  }
+
+  /** Abort the active exchange and discard all in-doubt updates (5.6.2). */
+  leave() {
+    this.interrupt();
     this.doubts.clear();
   }
 
@@ -119,13 +144,14 @@ export class ExchangePart {
     exchange.endsAt = now + TRANSFER_S + (2 * size) / SLOWEST_BYTES_PER_S;
     exchange.until = now + PIECE_TIMEOUT_S;
     exchange.assembler = new PayloadAssembler(size, digest);
+    this.beforePayload(exchange.connection);
     for (const bytes of encodeChunkFrames(exchange.xid, exchange.payload)) exchange.connection.link.write(bytes);
   }
 
-  #applyUpdate({ delta, partner }) {
+  #applyUpdate({ delta, correction, partner }) {
     this.state = this.state.map((value, k) => value + delta[k]);
     this.peer.pauses.forget(partner);
-    this.onUpdate(delta, partner);
+    this.onUpdate({ delta, correction, partner });
   }
 
   #reportExchange(partner, role) {
@@ -146,11 +172,12 @@ export class ExchangePart {
     const own = unpack(this.manifest, exchange.payload, this.encoding);
     const share = exchange.weight / (this.weight + exchange.weight);
     exchange.delta = own.map((value, k) => share * (other[k] - value));
+    exchange.correction = this.computeCorrection(exchange.delta);
     const { digest: announced } = exchange.assembler;
     const isInitiator = exchange.role === "initiator";
     exchange.commitDigest = isInitiator ? sha256(exchange.digest, announced) : sha256(announced, exchange.digest);
     if (!isInitiator) return void (exchange.state = "WHOLE");
-    this.doubts.set(exchange.name, { partner: exchange.partner, delta: exchange.delta });
+    this.doubts.set(exchange.name, { partner: exchange.partner, delta: exchange.delta, correction: exchange.correction });
     this.peer.save();
     [exchange.state, exchange.until] = ["COMMITTING", now + RESPONSE_TIMEOUT_S];
     exchange.connection.send("Commit", { xid: exchange.xid, digest: exchange.commitDigest });
@@ -225,9 +252,10 @@ export class ExchangePart {
     const refuse = (reason, more = {}) => connection.send("Refuse", { xid: message.xid, reason, retry_ms: 0, ...more });
     const refusal = this.findRefusalReason(now);
     if (refusal) return refuse(refusal);
+    if (!this.acceptsPartner(connection)) return refuse("policy");
     this.observeEpoch({ number: message.epoch, starter: hex(message.starter) }, connection, now);
     const { number, starter } = this.epoch;
-    if (message.epoch !== number || hex(message.starter) !== starter || number === 0) {
+    if (message.epoch !== number || hex(message.starter) !== starter || !this.hasRunningEpoch) {
       return refuse("epoch", { epoch: number, starter: Buffer.from(starter, "hex") });
     }
     if (!message.schema.equals(this.schema)) return refuse("schema");

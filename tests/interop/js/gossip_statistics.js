@@ -75,7 +75,7 @@ export class GossipStatistics extends ExchangePart {
     return isPlausibleState(this.participation.task, state);
   }
 
-  onUpdate(delta, partner) {
+  onUpdate({ delta, partner }) {
     const [arrays, changes] = [splitState(this.manifest, this.state), splitState(this.manifest, delta)];
     const tolerance = this.participation.weights ? SCALING_TOLERANCE : TOLERANCE;
     const isStable = this.manifest.every(({ name }) => norm(changes[name]) <= tolerance * norm(arrays[name]));

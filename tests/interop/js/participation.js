@@ -1,12 +1,11 @@
 // A peer's participation in one task: the task's parts and the state that they share.
 
 import { GossipStatistics } from "./gossip_statistics.js";
-import { DriftCorrection } from "./drift.js";
-import { isHigher } from "./exchange.js";
 import { ResultTransfer } from "./results.js";
 import { encodeRows, computeMoments } from "./statistics.js";
 import { PlannedAggregation } from "./planned_secagg.js";
 import { resolveThresholds } from "./tasks.js";
+import { TrainingRun } from "./training_runs.js";
 import { GossipWeights } from "./weights.js";
 
 const EPOCH_SLACK_S = 86_400;
@@ -28,17 +27,18 @@ export class TaskParticipation {
     this.parts = [this.statistics];
     if (!TRAINED_MODELS.has(this.task.model)) return;
     this.weights = new GossipWeights(this, samples, saved?.weights);
-    this.drift = new DriftCorrection(this, saved?.drift);
-    this.parts.push(this.weights, this.drift);
+    this.run = new TrainingRun(this, saved?.run);
+    this.parts.push(this.weights);
   }
 
   serialize() {
-    return { ...Object.fromEntries(this.parts.map((part) => [part.part, part.serialize()])), hasLeft: this.hasLeft };
+    const parts = Object.fromEntries(this.parts.map((part) => [part.part, part.serialize()]));
+    return { ...parts, run: this.run?.serialize(), hasLeft: this.hasLeft };
   }
 
-  /** Release the connections of all active exchanges. */
-  onDisconnect() {
-    for (const part of this.parts) part.onDisconnect();
+  /** Abort all active exchanges, and release their connections. */
+  interrupt() {
+    for (const part of this.parts) part.interrupt();
   }
 
   /** Leave the task. Applied exchanges are remembered so that RESOLVE can still be answered. */
@@ -87,13 +87,8 @@ export class TaskParticipation {
     return epoch.number <= now - this.task.created + EPOCH_SLACK_S;
   }
 
-  /** Fetch the statistics that define a peer's feature scaling if its weights are in a newer epoch (5.1.7). */
-  observeWeightsEpoch(epoch, connection, now) {
-    const { published } = this.statistics;
-    if (this.isPlausibleEpoch(epoch, now) && (!published || isHigher(epoch, published.epoch))) this.results.fetch(connection, now);
-  }
-
   tick(now) {
+    this.run?.tick(now);
     for (const part of this.parts) part.tick(now);
     this.results.tick(now);
   }

@@ -19,6 +19,7 @@ import { readCsv } from "./statistics.js";
 import { StoredStatistics, openStatistics, storesStatistics } from "./stored_statistics.js";
 import { PeerRecord } from "./structures.js";
 import { decodeTask, findObstacle } from "./tasks.js";
+import { TRAINING_RUNS } from "./training_runs.js";
 
 const TICK_MS = 50;
 const MAX_LINKS = 64;
@@ -35,6 +36,8 @@ const RECORD_REFRESH_S = 6 * 3600;
 const INVITE_S = 600;
 const AGENT = "second-peer/1";
 const CAPABILITIES = ["later-cards", "witness", "task-notices", "stored-statistics", "sums", "ledger", "absent-devices"];
+/** The capability `training-runs` is advertised as this bit of an entry `flags-…` (3.3.10). */
+const TRAINING_RUNS_FLAG = 2n;
 
 /** A relay address is this prefix followed by the peer id. */
 const RELAY_PREFIX = "relay://";
@@ -170,7 +173,7 @@ export class Peer {
 
   hello() {
     const tasks = this.#signedTasks.map(({ id }) => id).sort(Buffer.compare);
-    const capabilities = [...CAPABILITIES, ...(this.identity.own ? ["inviter"] : [])];
+    const capabilities = [...CAPABILITIES, `flags-${TRAINING_RUNS_FLAG.toString(16)}`, ...(this.identity.own ? ["inviter"] : [])];
     return { versions: [1], agent: AGENT, capabilities, revocations: this.revocations.digest(), tasks: sha256(...tasks) };
   }
 
@@ -185,6 +188,8 @@ export class Peer {
     if (!connection.isOpen) return;
     const own = this.hello();
     connection.capabilities = new Set(hello.capabilities);
+    const flags = hello.capabilities.flatMap((entry) => /^flags-([0-9a-f]{1,26})$/.exec(entry)?.[1] ?? []);
+    if (flags.some((digits) => BigInt(`0x${digits}`) & TRAINING_RUNS_FLAG)) connection.capabilities.add(TRAINING_RUNS);
     if (!hello.revocations.equals(own.revocations)) this.#sendCards(connection, "Revocation", this.revocations.entries);
     if (!hello.tasks.equals(own.tasks)) this.#sendCards(connection, "TaskCard", this.#signedTasks);
     this.#sendCards(connection, "Records", [this.own, ...[...this.records.values()].filter((r) => r.value.expires > now)]);
@@ -221,6 +226,8 @@ export class Peer {
         const content = openStatistics(m.card);
         return content && this.tasks.get(hex(content.task))?.stored?.onCard(connection, content, now);
       }
+      case "TrainingState":
+        return connection.capabilities.has(TRAINING_RUNS) ? participation?.run?.onState(m, now) : undefined;
       case "Renew":
         return this.#handleRenew(connection, now);
       case "Renewed":
@@ -401,7 +408,8 @@ export class Peer {
       if (!participation || participation.findRefusalReason(now)) continue;
       const partners = new Set(this.knownPartners(participation.id).filter((peer) => !this.pauses.isPaused(peer, now)));
       for (const part of participation.parts.filter((p) => now >= p.nextAt && !p.findRefusalReason(now))) {
-        const free = [...this.connections].filter((c) => c.isOpen && !c.isDuplicate && !c.exchange && partners.has(c.peer));
+        const isFree = (c) => c.isOpen && !c.isDuplicate && !c.exchange && partners.has(c.peer) && part.acceptsPartner(c);
+        const free = [...this.connections].filter(isFree);
         const partner = free[Math.floor(Math.random() * free.length)];
         if (!partner) continue;
         part.nextAt = now + this.period * (0.75 + Math.random() / 2);
@@ -525,7 +533,7 @@ export class Peer {
     if (+holdout) throw new Error("this peer does not support held-out evaluation");
     const opened = original.current;
     const before = opened.participation;
-    before?.onDisconnect();
+    before?.interrupt();
     this.save();
     this.#participate(opened, readCsv(this.store.read(path).toString()));
     if (opened.participation === before) throw new Error(`${path} has no usable row`);

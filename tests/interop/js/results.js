@@ -1,4 +1,4 @@
-// Serving and fetching results (SPEC 5.7). A peer fetches statistics when it has none or when another peer is in a newer epoch.
+// Serving and fetching results (SPEC 5.7). A peer fetches statistics when it has none.
 
 import { randomBytes } from "node:crypto";
 

@@ -70,6 +70,12 @@ export class StoredStatistics {
     }
   }
 
+  /** Return the time at which a member signed its withdrawal, or 0 if its card is not withdrawn. */
+  findWithdrawalTime(signer) {
+    const card = this.#cards.get(signer);
+    return card?.state === "withdrawn" ? card.signed : 0;
+  }
+
   onRequest(connection, { peer }) {
     if (this.#cards.has(peer)) connection.send("StatisticsCard", { card: this.#cards.get(peer).card });
   }

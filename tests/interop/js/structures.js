@@ -71,6 +71,10 @@ const MESSAGES = {
   StatisticsIndex: [0xf0, structure({ task: id, entries: list(0, 128, structure({ peer: hexId, number: weight, signed: time })) })],
   StatisticsRequest: [0xf1, structure({ task: id, peer: hexId })],
   StatisticsCard: [0xf2, structure({ card: bytes(1, 63488) })],
+  TrainingState: [0xf3, structure({
+    task: id, run: size, contributors: list(0, 64, structure({ peer: hexId, sequence: uint(0, 2n ** 64n - 1n), follows_epochs: bool })),
+    scaling: optional(structure({ revision: weight, is_converged: bool, values: bytes(8, 57344) })),
+  })],
 };
 
 export const FRAME_TYPES = Object.fromEntries(Object.entries(MESSAGES).map(([name, [type]]) => [name, type]));

@@ -74,16 +74,16 @@ const checks = {
   training({ card, csv, statistics, steps }) {
     const { value: task } = decodeTask(bytes(card));
     const flatten = (arrays) => Float64Array.from(Object.values(arrays).flat(Infinity));
-    const participation = { task, id: bytes(card), peer: { save() {} }, drift: { start() {} }, statistics: {} };
+    const participation = { task, id: bytes(card), peer: { save() {} } };
     const part = new GossipWeights(participation, encodeRows(task, readCsv(csv)));
-    part.enterEpoch({ state: flatten(statistics) });
+    part.adoptScaling(null, flatten(statistics));
     for (const [number, { action, given, weights, control, average }] of steps.entries()) {
       if (action === "train") part.tick(0);
-      if (action === "rescale") part.enterEpoch({ state: flatten(given) });
+      if (action === "rescale") part.adoptScaling(null, flatten(given));
       if (action === "exchange") {
         const delta = flatten(given);
         part.state = part.state.map((value, k) => value + delta[k]);
-        part.onUpdate(delta);
+        part.onUpdate({ correction: part.computeCorrection(delta) });
       }
       checkClose(part.state, weights, `the weights after step ${number}`, 1e-8);
       checkClose(part.control, control, `the control variate after step ${number}`, 1e-8);

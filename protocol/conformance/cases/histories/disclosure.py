@@ -117,8 +117,11 @@ class DisclosureModel(Model):
 
     def _play_round(self, step: str) -> None:
         self._connect()
+        # A peer need not keep many open tasks, and would read the rows of each at every start.
+        for oracle in self._newest.values():
+            self.erase(oracle)
         for oracle in self._predictions:
-            self.close(oracle)  # A peer need not keep many open tasks.
+            self.close(oracle)
         oracles = [self._offer_task(state) for state in STATES]
         self._predictions = dict.fromkeys(oracles, Prediction())
         self._newest = {oracle.fixture.task.name: oracle for oracle in oracles}

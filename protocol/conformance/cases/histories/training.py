@@ -10,7 +10,6 @@ from typing import Final
 
 import numpy as np
 
-from ...awkward_values import FULL_ROWS, draw_table
 from ...reference_training import stack_weights
 from ...sample_tables import CLASSES
 from ...verdicts import Failed
@@ -49,11 +48,12 @@ class TrainingModel(Model):
 
     def change_scale(self) -> None:
         probe = self._probes[0]
-        shift = self.random.uniform(-2000.0, 2000.0)
-        table = draw_table(str(shift), self.random.choice([FULL_ROWS, 900]), CLASSES)
-        table = [{**row, "load": row["load"] + shift} for row in table]
-        self.note("7.5.5", f"{probe.fixture.task.name}: other statistics converge")
-        probe.expected.rescale(probe.begin_epoch(table))
+        shift = self.random.uniform(-1.0, 1.0)
+        stretch = self.random.uniform(0.8, 1.15)
+        self.note("7.5.5", f"{probe.fixture.task.name}: the scaling is revised")
+        probe.link = probe.link.connect_new_peer()
+        probe.read_weights()  # A peer that has just restarted ignores scalings until it is ready.
+        probe.expected.rescale(probe.change_scale(shift, stretch))
         self._exchange(probe, 1.0)
 
     def _exchange(self, probe: TrainingProbe, magnitude: float) -> None:
@@ -66,13 +66,12 @@ class TrainingModel(Model):
             "5.2.5", f"{name}: an exchange with {n_rows} rows and weights up to {magnitude:g}"
         )
         probe.link = probe.link.connect_new_peer()
-        probe.check_row_count(N_ROWS)
         # Large intercepts make the outputs large on any rows. Small coefficients keep the norm
         # within the bound of SPEC 7.4.1, also in another scale.
         generator = np.random.default_rng(self.random.getrandbits(64))
         ours = min(magnitude, 30.0) * generator.uniform(-1.0, 1.0, probe.expected.weights.shape)
         ours[-1, self.random.randrange(len(CLASSES))] = magnitude
-        exchange = probe.prepare(ours, n_rows)
+        exchange = probe.prepare_weights(ours, n_rows)
         offered, digest = exchange.swap()
         exchange.commit(digest)
         probe.follow_exchange(exchange, offered, offered)

@@ -1,5 +1,5 @@
-"""Cases for what optional features keep across a restart: invites, renewed leaves, checkpoints and
-control variates (SPEC 6.3, 6.7, 6.8, 7.5).
+"""Cases for what optional features keep across a restart: invites, renewed leaves and checkpoints
+(SPEC 6.3, 6.7, 6.8).
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from ..audit_checkpoints import connect_witness, make_checkpoint, round_trip_che
 from ..exchange_fixtures import POLL_S
 from ..inviter import make_invitee
 from ..tls import require_tcp
-from ..weight_averaging import build_control_variate, check_relatively_close
 from .fixtures import restart_case, restart_target
 
 FLUSH_S: Final = 6.0
@@ -66,11 +65,3 @@ def checkpoint_survives(t: Trial) -> None:
     restart_target(t)
     if card not in round_trip_checkpoints(t, member):
         raise Failed("after the restart, the target does not return the checkpoint")
-
-
-@restart_case("7.5.8", "after a restart: `drift` holds the same control variate")
-def control_variate_survives(t: Trial) -> None:
-    setup, _ = build_control_variate(t)
-    before = setup.drift()
-    restart_target(t)
-    check_relatively_close(setup.drift(), before, "after the restart")
