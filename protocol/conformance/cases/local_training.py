@@ -280,6 +280,7 @@ def batches_cover_rows(t: Trial) -> None:
 
 def check_table_is_learned(probe: TrainingProbe, table: Table) -> None:
     """Let the tested peer train alone in a new run, and check that it classifies all rows."""
+    probe.link = probe.link.connect_new_peer()  # An earlier attempt may have left messages behind.
     probe.run += 2  # The peer may itself begin a run for its lost rows (SPEC 7.9.8).
     probe.change_scale()
     for _ in range(3):

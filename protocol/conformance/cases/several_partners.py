@@ -16,6 +16,7 @@ from ..peer_test_harness import Trial
 from ..verdicts import Failed, Hung
 from .averaging_initiator import PATIENCE_S, AnsweredProposal
 from .data_changes_and_leaving import MORE_ROWS, accept_and_exchange, replace_rows, wait_for_state
+from .dissemination import drain
 from .exchange_fixtures import POLL_S, ScriptedExchange, check_arrays_close, mix_states
 from .restarts.fixtures import restart_case, restart_target
 from .result_download import wait_for_message
@@ -78,8 +79,9 @@ def payload_is_kept(t: Trial) -> None:
     fixture.accept(MORE_ROWS)
     answer.send()
     # A peer may also give the exchange up, and a slow one has to (SPEC 5.6.3).
-    if isinstance(answer.wire.expect_any(Commit | Aborted, "COMMIT"), Commit):
-        answer.wire.deliver(Done(answer.proposal.xid))
+    if any(isinstance(message, Commit) for message in drain(answer.wire)):
+        answer.wire.send_messages(Done(answer.proposal.xid))
+        drain(answer.wire)
         state = mix_states(answer.ours, state)
     answer.wire.link.close()
     wait_for_state(exchange, replace_rows(state, MORE_ROWS), "after the exchange")

@@ -36,9 +36,9 @@ export class TaskParticipation {
     return { ...parts, run: this.run?.serialize(), hasLeft: this.hasLeft };
   }
 
-  /** Abort all active exchanges, and release their connections. */
-  interrupt() {
-    for (const part of this.parts) part.interrupt();
+  /** Release the connections of all active exchanges. */
+  onDisconnect() {
+    for (const part of this.parts) part.onDisconnect();
   }
 
   /** Leave the task. Applied exchanges are remembered so that RESOLVE can still be answered. */

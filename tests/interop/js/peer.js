@@ -533,7 +533,7 @@ export class Peer {
     if (+holdout) throw new Error("this peer does not support held-out evaluation");
     const opened = original.current;
     const before = opened.participation;
-    before?.interrupt();
+    before?.onDisconnect();
     this.save();
     this.#participate(opened, readCsv(this.store.read(path).toString()));
     if (opened.participation === before) throw new Error(`${path} has no usable row`);
