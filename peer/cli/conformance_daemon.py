@@ -58,6 +58,8 @@ SETTINGS: Final[dict[str, Any]] = {
 }
 """The [peer] table of a daemon that uses only the loopback interface."""
 
+TARGET_SETTINGS: Final[dict[str, Any]] = SETTINGS | {"discovery": ("mdns", "static")}
+
 
 class DaemonProcess:
     """A daemon in a subprocess, which ends with this process at the latest."""
@@ -215,7 +217,8 @@ class OwnDaemon:
     ) -> DaemonProcess:
         home = Home(folder / "home")
         if home.path.exists():  # The join command has made it.
-            save_config(home, Config(peer=PeerTable(**SETTINGS, static=tuple(dial))))
+            settings: dict[str, Any] = TARGET_SETTINGS | {"static": tuple(dial)}
+            save_config(home, Config(peer=PeerTable(**settings)))
             return DaemonProcess(home, time_zone=time_zone)
         # The daemon dials at once, so the kit must answer before the rows are loaded.
         return DaemonProcess(
@@ -246,7 +249,7 @@ def make_target_home(folder: Path, path: Path, **changes: Any) -> Home:
     overrides the [peer] table.
     """
     home = Home(path)
-    settings: dict[str, Any] = SETTINGS | {"discovery": ("mdns", "static")} | changes
+    settings: dict[str, Any] = TARGET_SETTINGS | changes
     rows = TaskTable(source=str(folder / "rows.csv"), holdout=0.0, use="shared")
     save_config(home, Config(peer=PeerTable(**settings), tasks={TASK_NAME: rows}))
     save_identity(home, _load_identity(folder))
