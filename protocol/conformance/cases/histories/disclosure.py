@@ -103,7 +103,7 @@ class DisclosureModel(Model):
         self._partners = [self.kit.new_member() for _ in range(MIN_PEERS - 1)]
         self._predictions: dict[TaskOracle, Prediction] = {}
         self._epochs: dict[bytes, Epoch] = {}
-        self._authors = {self.kit.founder.peer: self.kit.founder}
+        self._authors: dict[bytes, Identity] = {self.kit.founder.peer: self.kit.founder}
         self._newest: dict[str, TaskOracle] = {}
         """The task that each name means to the owner. A name that is ambiguous has no entry."""
         self._sequence = int(self.kit.now)
