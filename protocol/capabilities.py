@@ -100,6 +100,7 @@ FAMILIES: Final = (
         ("custom", "apps", "direct-rounds", "control-variates", "paced-gossip"),
         shared=("precise-rounds",),
     ),
+    Family("gossip training", ("training-runs",)),
 )
 
 UNSUPPORTED_PROTOCOL: Final = "its software lacks the capability later-cards"

@@ -36,8 +36,8 @@ class Contributor(Structure):
     """A device whose rows may have influenced the weights of a run.
 
     `sequence` is that of its peer record when it began to contribute, or 0 if that is unknown. A
-    later record without the task shows that it has left. `follows_epochs` is true if the device
-    lacks the capability.
+    later record without the task shows that it has left. `follows_epochs` is sent as false.
+    Earlier releases set it for a device without the capability.
     """
 
     peer: bytes = wire(PEER)

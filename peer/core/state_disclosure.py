@@ -26,6 +26,7 @@ from protocol.tensors import Arrays, NotFiniteValue, chunks
 
 from .events import Action, LinkId, Seconds, Send, TaskId
 from .gossip.device_count_sync import DeviceCountSync
+from .gossip.partner_selection import is_left_out
 from .gossip.training_run_sync import TrainingRunSync
 from .model_state import Part, Snapshot
 from .protocol_extension import NodeContext
@@ -101,6 +102,8 @@ class StateDisclosure:
         part = participation.parts.get(subject.part)
         if part is None:
             return Refusal("schema")
+        if is_left_out(participation, part, self._links.get_established(self._partner)):
+            return Refusal("policy", 60_000)
         snapshot = part.snapshot()
         if isinstance(snapshot, Refusal):
             return snapshot

@@ -32,7 +32,6 @@ from .stats.sufficient_statistics import (
     unpack_triangle,
     uses_moments,
 )
-from .training import control_variate_drift
 
 MAX_ROWS: Final = 2.0**40
 """Maximum number of rows that a state may represent, network-wide. It equals the bound on a weight
@@ -89,12 +88,10 @@ def secagg_layout(task: Task, part: str) -> Manifest:
 def _shapes(task: Task, part: str) -> Shapes:
     kind = kind_of(task)
     match part:
-        case "weights":
+        case "weights" | "drift":
             return kind.weights(task)
         case "evaluation":
             return evaluation.shapes(task)
-        case "drift":
-            return control_variate_drift.shapes(task)
         case "centres":
             return kind.given(task)
         case "slopes":
@@ -166,9 +163,6 @@ def validate(task: Task, part: str, arrays: Arrays) -> None:
     if part == "centres":
         _check_sizes(task, arrays)
         return
-    if part == "drift":
-        _check_drift(arrays)
-        return
     if part == "slopes":
         # Fixed-point encoding bounds these values. The resulting weights are validated separately.
         return
@@ -227,19 +221,6 @@ def _check_scores(task: Task, arrays: Arrays) -> None:
             arrays["sure"][:, 0].sum(),
             arrays["rows"],
             "the calibration bins do not sum to the row count",
-        )
-
-
-def _check_drift(arrays: Arrays) -> None:
-    if abs(float(arrays["starter"])) > MAX_STARTER:
-        raise StateRefused("the starter indicator is out of range")
-    if (
-        abs(float(arrays["rows"])) > MAX_ROWS
-        or control_variate_drift.total_norm(arrays)
-        > MAX_ROWS * 2.0 * control_variate_drift.MAX_CONTROL_NORM
-    ):
-        raise StateRefused(
-            f"control variates beyond {control_variate_drift.MAX_CONTROL_NORM:g} a row"
         )
 
 

@@ -12,9 +12,6 @@ UNTESTABLE: Final[Mapping[str, str]] = {
     "2.5.5": "binds later versions of this document",
     "5.3.6": "by 7.4.1 no honest weights come near these numbers: tests/protocol/test_tensors.py, and the vectors",
     "7.1.7": "binds later versions of this document",
-    "7.5.7": "no level includes a peer without training runs: tests/peer/core/gossip/state/test_control_variate_correction.py",
-    "7.5.8": "no level includes a peer without training runs: tests/peer/core/gossip/state/test_control_variate_correction.py",
-    "7.9.9": "no level includes a peer without training runs: tests/peer/core/gossip/test_training_run_sync.py",
     "11.4.2": "the layout of the vectors is defined by the reference implementation: tests/peer/learning/trees/test_auto_bins.py",
     "13.4.2": "the kit cannot accept a study for the owner: tests/peer/core/studies/test_coordinator.py",
     "13.8.2": "the kit cannot accept a study for the owner: tests/protocol/studies/test_star_sum.py",
@@ -30,6 +27,5 @@ UNTESTABLE_SENTENCES: Final[Mapping[tuple[str, str], str]] = {
         "3.10.8",
         "A whole message",
     ): "a target may cut its stream into pieces of any smaller size: tests/protocol/relay/test_stream.py",
-    ("19.1.4", "follow the epochs"): "no level includes a peer without training runs",
 }
 """The reason for each sentence without a case, by its clause and a phrase that identifies it."""

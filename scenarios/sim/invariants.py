@@ -524,7 +524,8 @@ class InvariantChecker:
                 self._check_pooled()
             else:
                 self._check_same_aggregate()
-            if "drift" in self._task.parts and not any(p.liar for p in self._world.peers):
+            is_gossiped = "weights" in self._task.parts and self._secagg is None
+            if is_gossiped and not any(p.liar for p in self._world.peers):
                 self._checked.add("recentred")
                 self._check_recentred()
 

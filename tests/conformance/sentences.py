@@ -73,7 +73,6 @@ SENTENCE_CASES: Final[Mapping[tuple[str, str], str]] = {
     ("12.1.2", "close with PROTOCOL"): "12.1.2/1 12.1.2/2",
     ("12.1.2", "keep only"): "12.1.2/3 12.1.2/7",
     ("12.1.2", "durable"): "12.1.2/4 12.1.2/6 12.1.2/7",
-    ("19.1.4", "between 2 and 64"): "19.1.4/1 19.1.4/6 19.1.4/7",
 }
 
 

@@ -444,9 +444,8 @@ def test_training_and_rescaling_match_example(monkeypatch: pytest.MonkeyPatch) -
         seed=0,
         round=0,
     )
-    moved, control = gossip_sgd.apply_exchange(
-        task, first, gossip_sgd.zero_control_variate(task), delta
-    )
+    moved = {name: first[name] + delta[name] for name in first}
+    control = {name: gain * delta[name] for name, gain in gossip_sgd.gains(task).items()}
     second = gossip_sgd.train(task, rows, own, moved, control, seed=0, round=1)
     found = {"first": first, "moved": moved, "control": control, "second": second}
     found["restated"] = gossip_sgd.rescale_weights(task, second, own, other)

@@ -87,7 +87,8 @@ class GossipExchanges:
         prepared = {
             p.xid: Prepared(p.xid, Subject(p.task, p.part), p.partner, p.epoch, p.delta)
             for p in saved.prepared.values()
-            if p.task in self._tasks
+            # Earlier releases also exchanged a part that no longer exists.
+            if p.task in self._tasks and p.part in self._tasks[p.task].parts
         }
         applied = {
             (partner, bytes(task), part): xid

@@ -10,7 +10,7 @@ affects only the speed of convergence, because every exchange preserves the netw
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from protocol.exchange import (
@@ -20,9 +20,11 @@ from protocol.exchange import (
     Subject,
 )
 from protocol.membership.identity import PeerId
+from protocol.training_runs import TRAINING_RUNS
 
 from ..events import Seconds, TaskId
 from ..model_state import Part
+from ..overlay.connection_table import Link
 from ..protocol_extension import NodeContext
 from ..tasks.participation import Participation
 from .allreduce_scheduler import AllReduceScheduler
@@ -31,6 +33,13 @@ BYPASS_AFTER_S: Final = 5.0
 """Seconds of failed exchanges with a forwarder after which gossip goes to the peers behind it. A
 forwarder that is merely busy completes one sooner.
 """
+
+
+def is_left_out(participation: Participation, part: Part, links: Iterable[Link]) -> bool:
+    """Return True if `part` needs training runs, and the peer of these connections lacks them."""
+    weights = participation.gossip_weights
+    needs_runs = part is weights and weights.has_runs
+    return needs_runs and not all(link.supports(TRAINING_RUNS) for link in links)
 
 
 class PartnerSelector:
@@ -52,7 +61,11 @@ class PartnerSelector:
         self._asked_to_wait = {
             key: until for key, until in self._asked_to_wait.items() if until > now
         }
-        partners = self._view.partners(participation.task_id)
+        partners = [
+            n
+            for n in self._view.partners(participation.task_id)
+            if not is_left_out(participation, part, self._links.get_established(n.peer))
+        ]
         reachable = [
             n.peer
             for n in partners

@@ -6,8 +6,7 @@ both keep the higher one. A resting peer proposes no exchange, so it sends its s
 neighbour instead. The list of contributors accompanies the weights.
 
 A peer that learns of a contributor's departure starts the next run. This is a condition on its
-state, not a reaction to an event, so it also holds for a peer that was asleep at the time. While a
-contributor lacks the capability, all peers follow the epochs instead.
+state, not a reaction to an event, so it also holds for a peer that was asleep at the time.
 """
 
 from __future__ import annotations
@@ -155,11 +154,7 @@ class TrainingRunSync(Extension):
         their weights.
         """
         tracker = self._get_tracker(task, now)
-        if tracker is None:
-            return []
-        if link.id not in self.links:
-            return self._add_older_partner(tracker, link)
-        if part != tracker.weights.name:
+        if tracker is None or link.id not in self.links or part != tracker.weights.name:
             return []
         tracker.shown[link.id] = tracker.weights.epoch
         actions = self._add_self(tracker)
@@ -175,21 +170,17 @@ class TrainingRunSync(Extension):
     def on_other_scaling(self, task: bytes, link: Link, now: Seconds) -> list[Action]:
         """Send this peer's scaling to a neighbour whose weights have another one, or none."""
         tracker = self._get_tracker(task, now)
-        if tracker is None or link.peer is None:
+        if tracker is None or link.peer is None or link.id not in self.links:
             return []
-        if link.id not in self.links:
-            return self._add_older_partner(tracker, link)
         run = tracker.weights.state.run
-        scaling = None
-        if run.revision > 0 and tracker.weights.scale is not None:
-            gate = self.context.gate
-            values = gate.encode_scaling(tracker.participation, tracker.weights.scale.arrays)
-            consent = gate.get_consent(tracker.participation)
-            if gate.release_payload(consent, "scaling", link.peer, values, now) is not None:
-                return []
-            scaling = SharedScaling(run.revision, run.is_converged, values)
-        elif not run.follows_epochs:
+        if run.revision == 0 or tracker.weights.scale is None:
             return []
+        gate = self.context.gate
+        values = gate.encode_scaling(tracker.participation, tracker.weights.scale.arrays)
+        consent = gate.get_consent(tracker.participation)
+        if gate.release_payload(consent, "scaling", link.peer, values, now) is not None:
+            return []
+        scaling = SharedScaling(run.revision, run.is_converged, values)
         contributors = self._list_contributors(tracker, link)
         return [self.send(link, TrainingState(task, run.number, contributors, scaling))]
 
@@ -248,8 +239,6 @@ class TrainingRunSync(Extension):
         weights = tracker.weights
         run = weights.state.run
         current = weights.scale if number == run.number and run.revision > 0 else None
-        if number == run.number and run.follows_epochs:
-            return []
         if current is not None and (scaling.revision, derive_epoch(number, scaling)) <= (
             run.revision,
             current.epoch,
@@ -300,38 +289,8 @@ class TrainingRunSync(Extension):
         is_changed = run.add_contributors([Contributor(self.context.me, record.sequence, False)])
         return self._save_contributors(tracker) if is_changed else []
 
-    def _add_older_partner(self, tracker: RunTracker, link: Link) -> list[Action]:
-        """Record that a participant lacks the capability, which makes the task follow the
-        epochs.
-        """
-        if (
-            link.peer is None
-            or link.hello is None
-            or self.name in link.hello.capabilities
-            or self.context.links.is_guest(link)
-        ):
-            return []
-        neighbour = self.context.view.neighbours.get(link.peer)
-        sequence = 0
-        if neighbour is not None and neighbour.record is not None:
-            if not neighbour.takes_part_in(tracker.participation.task_id):
-                return []
-            sequence = neighbour.record.sequence
-        is_changed = tracker.weights.state.run.add_contributors(
-            [Contributor(link.peer, sequence, True)]
-        )
-        return self._save_contributors(tracker) if is_changed else []
-
     def _save_contributors(self, tracker: RunTracker) -> list[Action]:
-        tracker.weights.state.run.follows_epochs = self._has_older_contributor(tracker)
         return [Persist((tracker.weights.state.make_run_record(),))]
-
-    def _has_older_contributor(self, tracker: RunTracker) -> bool:
-        contributors = tracker.weights.state.run.contributors.values()
-        return any(
-            entry.follows_epochs and not self._has_departed(tracker, entry)
-            for entry in contributors
-        )
 
     def _list_contributors(self, tracker: RunTracker, link: Link) -> tuple[Contributor, ...]:
         """Return all contributors or, if they do not fit a message, those that the neighbour has to
@@ -340,9 +299,7 @@ class TrainingRunSync(Extension):
         entries = tuple(tracker.weights.state.run.contributors.values())
         if len(entries) <= MAX_LISTED_CONTRIBUTORS:
             return entries
-        ends = [entry for entry in entries if entry.peer in (self.context.me, link.peer)]
-        older = [entry for entry in entries if entry.follows_epochs]
-        return (*ends, *older)[:MAX_LISTED_CONTRIBUTORS]
+        return tuple(entry for entry in entries if entry.peer in (self.context.me, link.peer))
 
     def _has_departed(self, tracker: RunTracker, entry: Contributor) -> bool:
         """Return True if a contributor has left, paused or been revoked. One that is merely
@@ -386,9 +343,7 @@ class TrainingRunSync(Extension):
     def _review(self, tracker: RunTracker, now: Seconds) -> list[Action]:
         """Start the next run or revise the scaling, if either is due."""
         run = tracker.weights.state.run
-        if run.follows_epochs != self._has_older_contributor(tracker):
-            return self._save_contributors(tracker)
-        if run.follows_epochs or run.revision == 0:
+        if run.revision == 0 or _follows_epochs(tracker.weights):
             return []
         devices = {*run.contributors, *tracker.participation.statistics.stored}
         absent = [peer for peer in devices if self._is_absent(tracker, peer)]
@@ -407,17 +362,15 @@ class TrainingRunSync(Extension):
     def _propose_first_scaling(self, tracker: RunTracker, now: Seconds) -> list[Action]:
         weights = tracker.weights
         run = weights.state.run
-        if run.follows_epochs:
-            return []
-        if weights.scale is not None and weights.scale.epoch.number > 0:
+        if weights.scale is not None and _follows_epochs(weights):
             return self._leave_epochs(tracker, weights.scale.arrays, now)
         if run.revision > 0:
             return []
         return self._begin_run(tracker, run.number, now)
 
     def _leave_epochs(self, tracker: RunTracker, statistics: Arrays, now: Seconds) -> list[Action]:
-        """Continue with weights that have followed the epochs so far. Any participant may have
-        contributed to them.
+        """Move weights that an earlier release has trained under the epochs into a run. Any
+        participant may have contributed to them.
         """
         run = tracker.weights.state.run
         peers = self.context.view.list_participants(tracker.participation.task_id)
@@ -527,6 +480,11 @@ class TrainingRunSync(Extension):
 
 def _is_training(tracker: RunTracker, now: Seconds) -> bool:
     return tracker.weights.state.rows > 0 and not tracker.participation.sharing.has_ended(now)
+
+
+def _follows_epochs(weights: WeightsPart) -> bool:
+    """Return True if the weights are in the scaling of an epoch, and not in that of a run."""
+    return weights.scale is not None and weights.scale.epoch.number > 0
 
 
 def _is_self_announced(entry: Contributor) -> bool:

@@ -11,7 +11,6 @@ from random import Random
 from typing import Final
 
 from ...learning.local_statistics import uses_stored_statistics
-from ..gossip.state.control_variate_correction import DriftPart
 from ..gossip.state.evaluation import EvaluationPart
 from ..gossip.state.iterative_statistics import IterationParametersPart, IterativeStatistics
 from ..gossip.state.statistics import StatisticsPart
@@ -27,7 +26,6 @@ PARTS: Final[Mapping[str, type[Part]]] = {
         StatisticsPart,
         IterationParametersPart,
         WeightsPart,
-        DriftPart,
         EvaluationPart,
     )
 }
@@ -52,6 +50,11 @@ def create_parts(context: TaskContext, period_s: float | None, random: Random) -
     elif context.task.protocol != "robust" and uses_stored_statistics(context.task):
         classes["statistics"] = StoredStatistics
     for name in context.task.parts:
+        if name == "drift":
+            # This part has no state. Without its draw, every recorded seed would give another
+            # simulation.
+            random.getrandbits(64)
+            continue
         context.parts[name] = classes[name](context, period_s, random)
     first = context.parts["statistics"]
     assert isinstance(first, StatisticsPart)

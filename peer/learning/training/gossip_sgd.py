@@ -206,22 +206,6 @@ def sample_batches(rows: Rows, steps: int, seed: int, size: int = BATCH) -> NDAr
     return np.asarray(np.minimum(indices, len(rows) - 1))
 
 
-def apply_exchange(
-    task: Task, weights: Arrays, control: Arrays, delta: Arrays
-) -> tuple[dict[str, Floats], dict[str, Floats]]:
-    """Apply the weight change `delta` from averaging with a peer, and return the new weights and
-    control variate. This rule serves only beside releases without training runs;
-    `peer/core/gossip/state/sgd_replica.py` has the present one.
-
-    Both updates are additive, so they are also valid while local training is in progress.
-    """
-    gain = gains(task)
-    return (
-        {name: weights[name] + delta[name] for name in weights},
-        {name: control[name] + gain[name] * delta[name] for name in control},
-    )
-
-
 def gains(task: Task, steps: int | None = None) -> dict[str, float]:
     """Return, for each weight array, the factor that converts a weight change from gossip averaging
     into a control variate update.

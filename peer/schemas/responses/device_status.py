@@ -65,8 +65,9 @@ class Published(Outlet, frozen=True, kw_only=True):
 class Member(ResponseModel, frozen=True):
     """Another device in the network, with its online state and software capabilities.
 
-    `lacks` names the kinds of work that it stays out of: secure aggregation, studies or custom
-    models. `is_capable` and `is_current` are both true unless it lacks secure aggregation.
+    `lacks` names the kinds of work that it stays out of: secure aggregation, studies, custom
+    models or gossip training. `is_capable` and `is_current` are both true unless it lacks secure
+    aggregation.
     """
 
     id: str

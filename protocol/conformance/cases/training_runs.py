@@ -6,7 +6,8 @@ from functools import partial
 
 import numpy as np
 
-from protocol.messages import Done, Message, Records, Revocation
+from protocol.backward_compat import LATER_CARDS
+from protocol.messages import Done, Message, Records, Refuse, Revocation
 from protocol.training_runs import TRAINING_RUNS, Contributor, TrainingState, derive_epoch
 
 from ..case import add_case, case
@@ -184,3 +185,12 @@ add_case(
     partial(departure_begins_run, is_revoked=True),
     profile=OWNER,
 )
+
+
+@case("7.9.9", "a partner without the capability is refused weights", profile=OWNER)
+def partner_without_runs(t: Trial) -> None:
+    exchange = prepare_exchange(set_up_training(t))
+    exchange.peek_state()
+    wire = t.handshake(capabilities=(LATER_CARDS,))
+    wire.send_messages(exchange.proposal(xid=t.kit.xid()))
+    wire.expect(Refuse, reason="policy")

@@ -158,6 +158,20 @@ LEARNING = (
         ("7.5.5",),
     ),
     Mutant(
+        "loses-classes-in-a-revision",
+        "peer/core/gossip/training_run_sync.py",
+        "if filled is not statistics:",
+        "if False:",
+        ("7.9.3",),
+    ),
+    Mutant(
+        "control-ignores-added-rows",
+        "peer/core/gossip/state/run_rule.py",
+        "scale_control(earlier_rows / self._state.rows)",
+        "scale_control(1.0)",
+        ("7.9.6",),
+    ),
+    Mutant(
         "intercepts-first",
         LAYERS,
         "result |= {coef: (fan_in, fan_out), intercept: (fan_out,)}",

@@ -20,7 +20,11 @@ TRAINING_RUN_MUTANTS = (
         ("7.9.4",),
     ),
     Mutant(
-        "loses-classes-in-a-revision", SYNC, "if filled is not statistics:", "if False:", ("7.9.3",)
+        "trains-with-older-partners",
+        "peer/core/gossip/partner_selection.py",
+        "return needs_runs and not all(",
+        "return False and not all(",
+        ("7.9.9",),
     ),
     Mutant(
         "departure-keeps-run",

@@ -1,4 +1,4 @@
-"""The usual rule of gossip training, in runs that have a scaling of their own (SPEC 7.9).
+"""The rule of `gossip` tasks, which train in runs that have a scaling of their own (SPEC 7.9).
 
 Absent devices stay in the model, and training rests once it has converged.
 """
@@ -15,6 +15,7 @@ from protocol.tensors import Arrays
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from ....learning.models import learner_of
+from ....learning.stats.sufficient_statistics import pooled_rows
 from ....learning.training import gossip_sgd
 from ...model_state.base import Scaling
 from .data_changes import DataChanges
@@ -111,14 +112,22 @@ class RunRule(TrainingRule):
     def check_weight(self, weight: int) -> str | None:
         # A run starts before the statistics have converged, and only those count all rows.
         known = self._changes.latest
-        if known is None or not known.facts["is_settled"]:
+        if known is None or not known.facts["is_settled"] or not Scaling.of(known).is_shared:
             return None
-        return self._limit_weight(weight, known.arrays) if Scaling.of(known).is_shared else None
+        rows = pooled_rows(known.arrays)
+        if rows is None:
+            return None
+        scaling = self._state.shared_scaling
+        if scaling is not None:
+            # Small devices claim the scaling's mean, which may include large ones that are absent.
+            rows = max(rows, float(scaling.arrays["rows"]))
+        return None if weight <= 2 * rows else "weight"
 
     def mix(self, delta: Arrays) -> None:
         state = self._state
         assert state.scaling is not None
-        terms = select_prefix(delta, TERMS_PREFIX)
+        # An exchange that an earlier release has left in doubt under the epochs has no terms.
+        terms = select_prefix(delta, TERMS_PREFIX) or {"weight": np.array(float(state.rows))}
         state.last_weight = int(terms["weight"])
         state.replica.apply_exchange(delta, terms, state.scaling.arrays, state.rows)
 

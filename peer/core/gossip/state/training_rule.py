@@ -1,8 +1,6 @@
 """The decisions in which the rules of gossip training differ.
 
-`run_rule.py` is the usual rule. `epoch_rule.py` holds beside a device without training runs, and
-`robust_rule.py` for a `robust` task. Such a device can join or leave at any time, so `WeightsPart`
-chooses the rule anew for each decision.
+`run_rule.py` holds for a `gossip` task, and `robust_rule.py` for a `robust` one.
 """
 
 from __future__ import annotations
@@ -14,7 +12,6 @@ from typing import Any, ClassVar, Final, NamedTuple
 from protocol.exchange import Epoch
 from protocol.tensors import Arrays
 
-from ....learning.stats.sufficient_statistics import pooled_rows
 from ...model_state.base import Scaling
 from .device_sketch import DeviceSketch
 from .local_updates import UpdatePlan
@@ -64,6 +61,13 @@ class TrainingRule(ABC):
     def update_pace(self, now: float) -> None:
         """Decide whether the weights are stale, or should await news."""
 
+    def must_restart(self, scaling: Scaling) -> bool:
+        """Return True if this device discards its weights instead of training on in `scaling`."""
+        return False
+
+    def forget_partners(self) -> None:  # noqa: B027
+        """Drop what is known of the partners' weights, because the scaling or the run changes."""
+
     # Updates and exchanges
 
     @abstractmethod
@@ -82,7 +86,7 @@ class TrainingRule(ABC):
 
     @abstractmethod
     def mix(self, delta: Arrays) -> None:
-        """Apply the step of an exchange that began under this rule."""
+        """Apply the step of an exchange."""
 
     @abstractmethod
     def review_exchange(self, delta: Arrays) -> None:
@@ -107,14 +111,3 @@ class TrainingRule(ABC):
     def rest_at(self) -> float | None:
         """The time at which training ends unless a partner goes on, or None."""
         return self._state.pace.find_rest_time(self._state.age) if self.may_rest else None
-
-    def _limit_weight(self, weight: int, statistics: Arrays | None) -> str | None:
-        """Reject a weight above twice the rows that converged `statistics` count."""
-        rows = None if statistics is None else pooled_rows(statistics)
-        if rows is None:
-            return None
-        scaling = self._state.shared_scaling
-        if scaling is not None:
-            # Small devices claim the scaling's mean, which may include large ones that are absent.
-            rows = max(rows, float(scaling.arrays["rows"]))
-        return None if weight <= 2 * rows else "weight"

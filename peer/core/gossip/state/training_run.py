@@ -29,9 +29,7 @@ class TrainingRun:
     is_converged: bool = False
     """True if the scaling comes from converged statistics."""
     follows_epochs: bool = False
-    """True if the scaling follows the epochs of the statistics, as a participant without training
-    runs requires.
-    """
+    """True in a `robust` task, whose scaling follows the epochs of the statistics."""
     is_damaged: bool = False
     """True if the run must be replaced because this peer has deleted rows, or has lost its control
     variate so that the run's variates no longer sum to zero.
@@ -48,15 +46,14 @@ class TrainingRun:
         for entry in entries:
             peer = PeerId(entry.peer)
             known = self.contributors.get(peer)
+            # Earlier releases flag a member without training runs, whose sequence they inferred.
+            sequence = 0 if entry.follows_epochs else entry.sequence
             if known is None:
                 is_wanted = len(self.contributors) < MAX_KNOWN_CONTRIBUTORS
             else:
-                is_wanted = (entry.sequence, entry.follows_epochs) > (
-                    known.sequence,
-                    known.follows_epochs,
-                )
+                is_wanted = sequence > known.sequence
             if is_wanted:
-                self.contributors[peer] = entry
+                self.contributors[peer] = Contributor(peer, sequence, False)
                 is_changed = True
         return is_changed
 

@@ -9,7 +9,7 @@ the pieces that own the state, and stores them in one record:
     local_updates.py   the trainer's gradient steps
     sleepers.py        the absent devices, and their anchors
     data_changes.py    the changes of the pooled rows that are still to be learned
-    training_rule.py   the decisions that differ beside an older release and in a `robust` task
+    training_rule.py   the decisions that differ in a `robust` task
 """
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from ...model_state.base import ModelInUse, Part, Scaling, Snapshot, TaskContext
 from ...persisted_records import HoldState, KeepResult, Record
 from .data_changes import DataChanges
 from .device_sketch import DeviceSketch
-from .epoch_rule import EpochRule
 from .local_updates import LocalUpdates
 from .robust_rule import RobustRule
 from .run_rule import RunRule
@@ -66,27 +65,28 @@ class WeightsPart(Part):
         if period_s is None and context.task.is_auto_tuned:
             period_s = TUNED_PERIOD_S
         super().__init__(context, period_s, random)
-        rule_class = RobustRule if context.task.protocol == "robust" else EpochRule
-        self.has_runs = rule_class.allows_runs
-        """True if the part can train independently of the epochs of the statistics."""
+        self.has_runs = context.task.protocol != "robust"
+        """True if the part trains independently of the epochs of the statistics."""
         first_run = TrainingRun(follows_epochs=not self.has_runs)
         self.state = RunState(context, first_run, self.rounds, seeds)
         self.served = ServedWeights(self.state, context.results.get(self.name))
         self._changes = DataChanges(self._task, context.results.get("statistics"))
         self.sleepers = Sleepers(self.state, self._changes)
         self.updates = LocalUpdates(self.state, self.sleepers)
-        self._run_rule = RunRule(self.state, self.sleepers, self._changes)
-        self.epoch_rule = rule_class(self.state, self.sleepers)
+        self.rule: TrainingRule
+        if self.has_runs:
+            self.rule = RunRule(self.state, self.sleepers, self._changes)
+        else:
+            self.rule = RobustRule(self.state, self.sleepers)
         if self.name in context.states:
             self._restore(context.states[self.name])
         if RUN_STORAGE_NAME in context.states:
             self.state.run = TrainingRun.from_facts(context.states[RUN_STORAGE_NAME].facts)
+            # Earlier releases let a `gossip` task follow the epochs. `TrainingRunSync` moves such
+            # weights into a run.
+            self.state.run.follows_epochs = not self.has_runs
         self.sleepers.restore()
         self.state.pace.is_resting = self.state.has_plateaued
-
-    @property
-    def rule(self) -> TrainingRule:
-        return self.epoch_rule if self.state.run.follows_epochs else self._run_rule
 
     @property
     def result(self) -> KeepResult | None:
@@ -209,7 +209,7 @@ class WeightsPart(Part):
     def _reset_training(self) -> None:
         self.state.reset()
         self.updates.reset()
-        self.epoch_rule.begin_epoch()
+        self.rule.forget_partners()
         self.sleepers.release_anchors()
         self.served.note_departures(has_departures=False)
         self.devices = DeviceSketch.from_peer(self._me)
@@ -222,12 +222,12 @@ class WeightsPart(Part):
                 return []
             self.has_new_model = True
             return self.resume_training(RETRAIN_CHANGE, now)
-        self.epoch_rule.begin_epoch()
+        self.rule.forget_partners()
         facts = {} if state.scaling is None else self.rule.convert(state.scaling, scaling)
         if self.served.phase is ServedPhase.LOCAL:
             facts = {}  # The others' scaling does not make these weights a joint model.
         records: list[Record] = []
-        if self.epoch_rule.must_restart(scaling):
+        if self.rule.must_restart(scaling):
             self.begin_run(state.run.number + 1)
             records.append(state.make_run_record())
         records += self.served.follow_scaling(scaling, facts)
@@ -280,8 +280,7 @@ class WeightsPart(Part):
         terms = select_prefix(delta, TERMS_PREFIX)
         if state.scaling is None or terms.get("run", state.run.number) != state.run.number:
             return []
-        # An exchange ends under the rule with which it began, and only runs give it terms.
-        (self._run_rule if terms else self.epoch_rule).mix(delta)
+        self.rule.mix(delta)
         self.rule.review_exchange(delta)
         is_catching_up = state.pace.is_stale and state.age > 0
         if state.pace.is_stale:
@@ -378,8 +377,6 @@ class WeightsPart(Part):
         arrays |= add_prefix("preparation/", self.served.frozen_scaling or state.scaling.arrays)
         if self.served.is_frozen:
             arrays |= add_prefix("training/", state.scaling.arrays)
-        if state.run.follows_epochs:
-            arrays |= add_prefix("taken/", self.epoch_rule.taken)
         facts = {
             "round": state.n_exchanges,
             "eager": state.pace.n_due,
@@ -405,5 +402,4 @@ class WeightsPart(Part):
         state.pace.disagreement.squares = saved.facts.get("update_squares", 0.0)
         self.updates.reset(is_done=bool(saved.facts["is_trained"]))
         self.served.restore(saved.facts, served if training else {})
-        self.epoch_rule.begin_epoch(select_prefix(saved.arrays, "taken/"))
         self.devices = DeviceSketch.from_facts(saved.facts, self._me)

@@ -79,10 +79,11 @@ def test_status_counts_a_sleeping_device_that_the_weights_hold():
 
 
 @pytest.mark.slow
-def test_older_release_is_counted():
+def test_older_release_is_not_counted_in_weights_that_it_stays_out_of():
     network = Network(factories={2: make_released_device})
+    network.run(10.0)  # In its first exchanges, a model counts all devices of the statistics.
     status = network.devices[0].get_status(network.id)
-    assert (status["peers"], status["rows_total"]) == (3, 90)
+    assert (status["peers"], status["rows_total"]) == (2, 60)
 
 
 @pytest.mark.slow

@@ -10,11 +10,14 @@ import pytest
 from peer.client.models import find_published_result
 from peer.core import events as ev
 from peer.core.gossip.state.run_state import RUN_STORAGE_NAME
+from peer.core.persisted_records import Prepare
+from peer.core.tasks.lifecycle import TaskLifecycle
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import LEARNERS, fit
 from peer.learning.stats.sufficient_statistics import pooled_rows
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Thresholds
+from protocol.exchange import Epoch
 from protocol.signed_envelopes import card_id, sign_card
 from scenarios.sim.simulator import Fault, NetworkConditions, PeerPlan, Simulation, World
 from scenarios.upkeep.secagg_test_network import Consortium
@@ -220,31 +223,49 @@ def test_device_without_enough_rows_fetches_the_model():
 
 
 @pytest.mark.slow
-def test_older_release_learns_with_the_others_and_is_forgotten_after_leaving():
+def test_older_release_stays_out_of_the_weights_and_is_named():
     network = Network(factories={2: make_released_device})
-    assert [network.predict_centres(number) for number in range(3)] == [[0, 1, 2]] * 3
-    assert network.get_weights(0).state.run.follows_epochs
-    network.devices[2].feed(ev.LeaveTask(network.id, erase=False))
-    network.run(22.0)
-    assert not network.get_weights(0).state.run.follows_epochs
-    assert network.predict_centres() == [0, 1, 1]
+    assert [network.predict_centres(number)[:2] for number in range(2)] == [[0, 1]] * 2
+    assert network.get_weights(0).epoch.number == 0
+    contributors = network.get_weights(0).state.run.contributors
+    assert set(contributors) == {device.peer for device in network.devices[:2]}
+    members = network.devices[0].node.extensions.get(TaskLifecycle).versions.describe()
+    lacking = [member["id"] for member in members if "gossip training" in member["lacks"]]
+    assert lacking == [network.devices[2].peer.hex()]
 
 
 @pytest.mark.slow
-def test_weights_stored_by_an_older_release_are_trained_further():
-    network = Network(factories={2: make_released_device})
+@pytest.mark.parametrize("has_run_record", [True, False])
+def test_weights_that_were_stored_under_the_epochs_move_into_a_run(has_run_record):
+    network = Network()
     for number in range(3):
         network.switch_off(number)
+    absent = network.devices[2].peer
     for device in network.devices[:2]:
-        # Without this record, weights that follow the epochs are stored as older releases store
-        # them.
-        del device.disk.states[network.id, RUN_STORAGE_NAME]
+        store_under_the_epochs(device.disk, network.id, absent)
+        if not has_run_record:
+            del device.disk.states[network.id, RUN_STORAGE_NAME]
         network.wake(device)
     network.run(5.0)
-    assert network.get_weights(0).epoch == network.get_weights(1).epoch
-    assert network.get_weights(0).epoch.number == 0
+    weights = network.get_weights(0)
+    assert weights.epoch == network.get_weights(1).epoch
+    assert weights.epoch.number == 0
+    assert not weights.state.run.follows_epochs
+    assert not any(entry.follows_epochs for entry in weights.state.run.contributors.values())
     assert network.predict_centres() == [0, 1, 2]
     assert len(network.get_coverage()["devices"]) == 3
+
+
+def store_under_the_epochs(disk, task, older):
+    """Rewrite a store as release 0.16 leaves it beside a member without training runs."""
+    epoch = Epoch(1, older)
+    weights = replace(disk.states[task, "weights"], epoch=epoch)
+    disk.states[task, "weights"] = weights
+    disk.states[task, "drift"] = replace(weights, part="drift")
+    disk.prepared[bytes(16)] = Prepare(bytes(16), task, "drift", older, epoch, weights.arrays)
+    run = disk.states[task, RUN_STORAGE_NAME]
+    facts = {**run.facts, "follows_epochs": True, "contributors": [[older.hex(), 1, True]]}
+    disk.states[task, RUN_STORAGE_NAME] = replace(run, facts=facts)
 
 
 def make_world(size, model, **fields):

@@ -58,9 +58,9 @@ class Peers:
     def _move(self, i: int, j: int, sent: list[dict[str, Any]]) -> None:
         share = len(self.parts[j]) / (len(self.parts[i]) + len(self.parts[j]))
         delta = {n: share * (sent[j][n] - sent[i][n]) for n in sent[i]}
-        self.weights[i], self.control[i] = gossip_sgd.apply_exchange(
-            self.task, self.weights[i], self.control[i], delta
-        )
+        gains = gossip_sgd.gains(self.task)
+        self.weights[i] = {n: self.weights[i][n] + delta[n] for n in delta}
+        self.control[i] = {n: self.control[i][n] + gains[n] * delta[n] for n in delta}
         self.average[i] = gossip_sgd.update_average(self.average[i], self.weights[i])
 
     def scores(self, test: Rows) -> list[float]:
@@ -248,15 +248,9 @@ def test_local_update_is_deterministic_given_seed(make_task):
 
 
 def test_control_variate_gain_uses_initial_rate(make_task):
-    task = make_task(model="logistic")
-    zero, delta = (
-        gossip_sgd.initial_weights(task),
-        {n: np.ones_like(a) for n, a in gossip_sgd.initial_weights(task).items()},
-    )
-    weights, control = gossip_sgd.apply_exchange(task, zero, zero, delta)
-    assert (weights["coef"] == 1.0).all()
+    gains = gossip_sgd.gains(make_task(model="logistic"))
     np.testing.assert_allclose(
-        control["coef"], gossip_sgd.GAIN / (gossip_sgd.RATE * gossip_sgd.STEPS)
+        gains["coef"], gossip_sgd.GAIN / (gossip_sgd.RATE * gossip_sgd.STEPS)
     )
 
 

@@ -129,14 +129,12 @@ def test_anchor_is_converted_to_a_new_scaling():
     assert measure_travel(parts, step=0.0) == pytest.approx(0.0)
 
 
-@pytest.mark.parametrize(("follows_epochs", "steps"), [(False, 10), (True, 40)])
-def test_control_gain_matches_the_local_steps(follows_epochs, steps):
+def test_control_gain_matches_the_local_steps():
     weights = make_parts(age=0)["weights"]
-    weights.state.run.follows_epochs = follows_epochs
     job = weights.next_job()
     weights.on_job_done(job.arrays, 0.0)
     delta = {name: np.ones_like(value) for name, value in weights.state.replica.weights.items()}
     terms = {TERMS_PREFIX + name: value for name, value in (weights.snapshot().terms or {}).items()}
     weights.apply_exchange(delta | terms, 0.01, 0.0)
-    assert (job.job.steps or 40) == steps
-    np.testing.assert_allclose(weights.state.replica.control["coef"], 0.5 / (0.2 * steps))
+    assert job.job.steps == 10
+    np.testing.assert_allclose(weights.state.replica.control["coef"], 0.5 / (0.2 * 10))
