@@ -1,5 +1,5 @@
-"""SPEC clauses that black-box cases cannot test, each with the reason. Unit tests cover them for
-the reference implementation.
+"""SPEC clauses and sentences that black-box cases cannot test, each with the reason. Unit tests
+cover them for the reference implementation.
 """
 
 from __future__ import annotations
@@ -21,3 +21,11 @@ UNTESTABLE: Final[Mapping[str, str]] = {
     "18.2.2": "the kit cannot pin a release key for the owner: tests/peer/software_updates/test_bundles.py",
     "21.1.2": "the kit's target holds an authority already: tests/fuzz/membership.py",
 }
+
+UNTESTABLE_SENTENCES: Final[Mapping[tuple[str, str], str]] = {
+    (
+        "3.10.8",
+        "A whole message",
+    ): "a target may cut its stream into pieces of any smaller size: tests/protocol/relay/test_stream.py",
+}
+"""The reason for each sentence without a case, by its clause and a phrase that identifies it."""

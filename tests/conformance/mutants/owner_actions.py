@@ -14,10 +14,9 @@ MERGING, TENSORS, CANDIDATES = (
     "protocol/tensors.py",
     "peer/discovery/discovered_peers.py",
 )
-DATASET, WEIGHTS, DRIFT = (
+DATASET, WEIGHTS = (
     "peer/tabular/encoding/feature_builder.py",
     "peer/core/gossip/state/weights.py",
-    "peer/core/gossip/state/control_variate_correction.py",
 )
 LAYERS, MAKING = "peer/learning/learners/layers.py", "peer/tabular/encoding/encoders.py"
 
@@ -159,14 +158,18 @@ LEARNING = (
         ("7.5.5",),
     ),
     Mutant(
-        "keeps-drift-across-epochs",
-        DRIFT,
-        "rows == 0 or self._epoch == epoch:",
-        "rows == 0 or self.own:",
-        ("7.5.7",),
+        "loses-classes-in-a-revision",
+        "peer/core/gossip/training_run_sync.py",
+        "if filled is not statistics:",
+        "if False:",
+        ("7.9.3",),
     ),
     Mutant(
-        "drift-ignores-added-rows", DRIFT, "value + added_rows * uncentred[n]", "value", ("7.5.8",)
+        "control-ignores-added-rows",
+        "peer/core/gossip/state/run_rule.py",
+        "scale_control(earlier_rows / self._state.rows)",
+        "scale_control(1.0)",
+        ("7.9.6",),
     ),
     Mutant(
         "intercepts-first",

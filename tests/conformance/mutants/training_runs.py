@@ -20,10 +20,10 @@ TRAINING_RUN_MUTANTS = (
         ("7.9.4",),
     ),
     Mutant(
-        "ignores-older-partners",
-        SYNC,
-        "Contributor(link.peer, sequence, True)",
-        "Contributor(link.peer, sequence, False)",
+        "trains-with-older-partners",
+        "peer/core/gossip/partner_selection.py",
+        "return needs_runs and not all(",
+        "return False and not all(",
         ("7.9.9",),
     ),
     Mutant(

@@ -1,11 +1,14 @@
 // The network node. It manages connections, disseminates cards, dispatches messages and schedules exchanges.
 
+import { isIPv4 } from "node:net";
+
 import { EncodingError } from "./encoding.js";
 import { RevocationSet, isNewer, decodeCheckpoint, decodeRecord, parseAddress, signCard } from "./signed_cards.js";
 import { Connection, CloseError } from "./connection.js";
 import { issueLeaf, readChain, sha256 } from "./identity.js";
 import { InviteRegistry } from "./joining.js";
 import { Ledger } from "./ledger.js";
+import { Discovery } from "./mdns.js";
 import { NoticeBoard, amendTask } from "./notices.js";
 import { TaskParticipation } from "./participation.js";
 import { PartnerPauses } from "./pauses.js";
@@ -16,10 +19,13 @@ import { readCsv } from "./statistics.js";
 import { StoredStatistics, openStatistics, storesStatistics } from "./stored_statistics.js";
 import { PeerRecord } from "./structures.js";
 import { decodeTask, findObstacle } from "./tasks.js";
+import { TRAINING_RUNS } from "./training_runs.js";
 
 const TICK_MS = 50;
 const MAX_LINKS = 64;
 const REDIAL_S = [0.5, 60];
+/** The number of addresses beyond which announcements add none, because anyone on the link can forge them. */
+const MAX_ADDRESSES = 1024;
 const CROSSING_S = 10;
 /** A duplicate connection stays open this long so that its buffered messages are still answered. */
 const DUPLICATE_LINGER_S = 1;
@@ -30,6 +36,8 @@ const RECORD_REFRESH_S = 6 * 3600;
 const INVITE_S = 600;
 const AGENT = "second-peer/1";
 const CAPABILITIES = ["later-cards", "witness", "task-notices", "stored-statistics", "sums", "ledger", "absent-devices"];
+/** The capability `training-runs` is advertised as this bit of an entry `flags-…` (3.3.10). */
+const TRAINING_RUNS_FLAG = 2n;
 
 /** A relay address is this prefix followed by the peer id. */
 const RELAY_PREFIX = "relay://";
@@ -85,6 +93,8 @@ export class Peer {
     this.port = this.server.address().port;
     this.listenAddress = `${host.includes(":") ? `[${host}]` : host}:${this.port}`;
     for (const address of addresses) this.#addAddress(address);
+    const onDiscovered = (address) => this.addresses.size < MAX_ADDRESSES && this.#addAddress(address);
+    if (isIPv4(host)) this.discovery = new Discovery(this.network, host, this.port, onDiscovered, this.report);
     this.#publishRecord(nowSeconds());
     setInterval(() => this.#tick(nowSeconds()), TICK_MS);
     return this.port;
@@ -163,7 +173,7 @@ export class Peer {
 
   hello() {
     const tasks = this.#signedTasks.map(({ id }) => id).sort(Buffer.compare);
-    const capabilities = [...CAPABILITIES, ...(this.identity.own ? ["inviter"] : [])];
+    const capabilities = [...CAPABILITIES, `flags-${TRAINING_RUNS_FLAG.toString(16)}`, ...(this.identity.own ? ["inviter"] : [])];
     return { versions: [1], agent: AGENT, capabilities, revocations: this.revocations.digest(), tasks: sha256(...tasks) };
   }
 
@@ -178,6 +188,8 @@ export class Peer {
     if (!connection.isOpen) return;
     const own = this.hello();
     connection.capabilities = new Set(hello.capabilities);
+    const flags = hello.capabilities.flatMap((entry) => /^flags-([0-9a-f]{1,26})$/.exec(entry)?.[1] ?? []);
+    if (flags.some((digits) => BigInt(`0x${digits}`) & TRAINING_RUNS_FLAG)) connection.capabilities.add(TRAINING_RUNS);
     if (!hello.revocations.equals(own.revocations)) this.#sendCards(connection, "Revocation", this.revocations.entries);
     if (!hello.tasks.equals(own.tasks)) this.#sendCards(connection, "TaskCard", this.#signedTasks);
     this.#sendCards(connection, "Records", [this.own, ...[...this.records.values()].filter((r) => r.value.expires > now)]);
@@ -214,6 +226,8 @@ export class Peer {
         const content = openStatistics(m.card);
         return content && this.tasks.get(hex(content.task))?.stored?.onCard(connection, content, now);
       }
+      case "TrainingState":
+        return connection.capabilities.has(TRAINING_RUNS) ? participation?.run?.onState(m, now) : undefined;
       case "Renew":
         return this.#handleRenew(connection, now);
       case "Renewed":
@@ -394,7 +408,8 @@ export class Peer {
       if (!participation || participation.findRefusalReason(now)) continue;
       const partners = new Set(this.knownPartners(participation.id).filter((peer) => !this.pauses.isPaused(peer, now)));
       for (const part of participation.parts.filter((p) => now >= p.nextAt && !p.findRefusalReason(now))) {
-        const free = [...this.connections].filter((c) => c.isOpen && !c.isDuplicate && !c.exchange && partners.has(c.peer));
+        const isFree = (c) => c.isOpen && !c.isDuplicate && !c.exchange && partners.has(c.peer) && part.acceptsPartner(c);
+        const free = [...this.connections].filter(isFree);
         const partner = free[Math.floor(Math.random() * free.length)];
         if (!partner) continue;
         part.nextAt = now + this.period * (0.75 + Math.random() / 2);
@@ -545,7 +560,8 @@ export class Peer {
     const { secagg, statistics } = opened.participation;
     if (secagg) this.saved.learned[hex(opened.id)] = { statistics: secagg.erase(nowSeconds()) };
     else this.saved.learned[hex(opened.id)] = { hasLeft: true, erasedEpoch: statistics.epoch.number };
-    delete opened.participation;
+    const revisions = [...this.tasks.values()].filter((task) => (task.original ?? task) === original);
+    for (const revision of revisions) delete revision.participation;
     delete this.saved.accepted[hex(original.id)];
     this.save();
   }

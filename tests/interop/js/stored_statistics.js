@@ -37,8 +37,10 @@ export class StoredStatistics {
     this.result = this.#merge();
   }
 
+  /** The owner's decision on the newest amendment also holds for the cards of the earlier ones (19.1.3). */
   get #isTakingPart() {
-    return this.opened.participation?.hasLeft === false;
+    const newest = (this.opened.original ?? this.opened).current.participation;
+    return this.opened.participation?.hasLeft === false && newest?.hasLeft === false;
   }
 
   tick(now) {
@@ -66,6 +68,12 @@ export class StoredStatistics {
       this.#requested.get(connection).add(entry.peer);
       connection.send("StatisticsRequest", { task: this.opened.id, peer: entry.peer });
     }
+  }
+
+  /** Return the time at which a member signed its withdrawal, or 0 if its card is not withdrawn. */
+  findWithdrawalTime(signer) {
+    const card = this.#cards.get(signer);
+    return card?.state === "withdrawn" ? card.signed : 0;
   }
 
   onRequest(connection, { peer }) {
