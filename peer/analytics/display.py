@@ -178,6 +178,7 @@ class AnswerText(TypedDict):
     warnings: list[str]
     table: list[list[str]]
     statistics: str
+    statistics_table: list[list[str]]
     sections: list[SectionText]
     footnotes: list[str]
     has_plot: bool
@@ -205,6 +206,7 @@ def format_display(answer: Answer, share: float | None) -> AnswerText:
         "warnings": list(map(restore_note, answer.warnings)),
         "table": format_table(answer),
         "statistics": format_statistics(answer),
+        "statistics_table": _tabulate_statistics(answer),
         "sections": format_sections(answer),
         "footnotes": list_footnotes(answer, share),
         "has_plot": is_drawable(answer.plot),
@@ -341,12 +343,15 @@ def _pivot(corner: str, cells: list[tuple[str, str, str]]) -> list[list[str]]:
     ]
 
 
-def format_statistics(answer: Answer) -> str:
+def _tabulate_statistics(answer: Answer) -> list[list[str]]:
+    """Return the name and the text of each of an answer's statistics."""
     texts = _format_row(list(answer.statistics), list(answer.statistics.values()))
-    parts = [
-        f"{format_header(name)} = {text}"
-        for name, text in zip(answer.statistics, texts, strict=True)
-    ]
+    pairs = zip(answer.statistics, texts, strict=True)
+    return [[format_header(name), text] for name, text in pairs]
+
+
+def format_statistics(answer: Answer) -> str:
+    parts = [f"{name} = {text}" for name, text in _tabulate_statistics(answer)]
     return ", ".join(part.replace("= <0.", "< 0.") for part in parts)
 
 

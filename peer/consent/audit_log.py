@@ -8,13 +8,16 @@ Each day ends with a summary line that counts messages and bytes per task and re
 lines are pruned after a month. A summary stores the hashes of the previous summary and of its last
 detail line, so the chain still verifies after pruning.
 
+Lines name the local columns from which a message was computed. A summary keeps them apart from its
+totals, which releases up to 0.16.0 recompute when they verify the log.
+
 Lines contain no data values. This module performs no I/O; `peer/home/audit_log.py` stores the log.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 from hashlib import sha256
 from typing import Any, Final, NamedTuple, NotRequired, TypedDict
@@ -49,7 +52,9 @@ CHECKPOINT_DIGITS: Final = 32
 
 
 class DetailLine(TypedDict):
-    """The stored form of an `AuditEntry`. Flags that are false are left out."""
+    """The stored form of an `AuditEntry`. Flags that are false are left out, and releases up to
+    0.16.0 wrote no `columns`.
+    """
 
     n: int
     first: int
@@ -62,6 +67,7 @@ class DetailLine(TypedDict):
     epoch: int
     bytes: int
     digest: str
+    columns: NotRequired[list[str]]
     grant: NotRequired[str]
     is_result: NotRequired[bool]
     is_own: NotRequired[bool]
@@ -86,7 +92,9 @@ SentTotal = TypedDict(
 
 
 class SummaryLine(TypedDict):
-    """The stored summary of a day. `since` and `end` are hashes of the chain."""
+    """The stored summary of a day. `since` and `end` are hashes of the chain. `columns` has the
+    columns of each task whose lines have all recorded them.
+    """
 
     n: int
     first: int
@@ -94,6 +102,7 @@ class SummaryLine(TypedDict):
     since: str
     end: str
     sums: list[SentTotal]
+    columns: dict[str, list[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +131,8 @@ class AuditEntry:
     """`SignedGrant.name` of the authorizing grant. Empty for a task card, which the owner
     authorizes by creating the task.
     """
+    columns: tuple[str, ...] = ()
+    """The local columns that the task reads, unless a recent entry of the task lists them."""
 
     def line(self, number: int, first: int) -> str:
         """Serialize the entry as JSON for line `number` of the audit log. `first` is the first line
@@ -139,6 +150,7 @@ class AuditEntry:
             epoch=self.epoch,
             bytes=self.size,
             digest=self.digest.hex(),
+            columns=list(self.columns),
         )
         if self.grant:
             fields["grant"] = self.grant
@@ -208,6 +220,7 @@ def build_summary_line(number: int, lines: Iterable[str], end: bytes, since: byt
         since=since.hex(),
         end=end.hex(),
         sums=_total_entries(entries),
+        columns=_collect_columns(entries),
     )
     return _to_json(fields)
 
@@ -248,6 +261,15 @@ def _total_entries(entries: Iterable[dict[str, Any]]) -> list[SentTotal]:
             if own:
                 sums[key]["own"] = own
     return list(sums.values())
+
+
+def _collect_columns(entries: Sequence[dict[str, Any]]) -> dict[str, list[str]]:
+    """Return the columns that the lines of each task name, unless one of them has no record."""
+    unrecorded = {line["task"] for line in entries if "columns" not in line}
+    columns: dict[str, list[str]] = {}
+    for line in entries:
+        columns.setdefault(line["task"], []).extend(line.get("columns", ()))
+    return {task: list(dict.fromkeys(columns[task])) for task in columns if task not in unrecorded}
 
 
 def _start_total(at: float) -> SentTotal:

@@ -13,7 +13,7 @@ To add a card field that sends something new, add a `Kind`, and append a `Disclo
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import Enum, StrEnum
 from typing import Final
 
 from protocol.light_dataclasses import dataclass
@@ -71,6 +71,36 @@ class Kind(Enum):
     ROW_SCORES = "scores of single rows"
 
 
+class Topic(StrEnum):
+    """A heading of the details of a request."""
+
+    REQUEST = "About the request"
+    SENT = "What this device sends"
+    SEEN = "What the others can find out"
+    PROTECTION = "How far your rows are protected"
+    UPDATES = "When rows or devices change"
+    WITHDRAWAL = "If you stop"
+
+
+_SEEN_KINDS: Final = frozenset(
+    {
+        Kind.ROW_VALUES,
+        Kind.GROUP_TOTALS,
+        Kind.SUBSET_TOTALS,
+        Kind.OWN_SUMS,
+        Kind.STORED_SUMS,
+        Kind.SITE_TOTALS,
+        Kind.ROW_CHANGES,
+        Kind.ROW_STATUS,
+        Kind.CATEGORY_NAMES,
+        Kind.CLUSTER_NAME,
+        Kind.EVENT_TIMES,
+        Kind.METADATA,
+    }
+)
+"""The kinds whose details say what the others learn, rather than what is sent."""
+
+
 @dataclass(frozen=True, slots=True)
 class Disclosure:
     """One thing that a task or study discloses.
@@ -105,6 +135,8 @@ class DisclosureRecord:
         The total privacy loss, or None for work without noise.
     columns, targets
         The card's names of the source columns that are read.
+    update_caveats
+        Further caveats, on what happens when rows or devices change.
     """
 
     disclosures: tuple[Disclosure, ...]
@@ -112,6 +144,7 @@ class DisclosureRecord:
     epsilon: float | None = None
     columns: tuple[str, ...] = ()
     targets: tuple[str, ...] = ()
+    update_caveats: tuple[str, ...] = ()
 
     @property
     def kinds(self) -> frozenset[Kind]:
@@ -126,8 +159,19 @@ class DisclosureRecord:
 
     def list_details(self) -> list[str]:
         """Return every disclosure and caveat in full, followed by the level of protection."""
-        details = [disclosure.detail for disclosure in self.disclosures]
-        return [*details, *self.caveats, self.level]
+        return [text for _, text in self.list_topics()]
+
+    def list_topics(self) -> list[tuple[Topic, str]]:
+        """Return each of the details with its heading."""
+        return [
+            *(
+                (Topic.SEEN if each.kind in _SEEN_KINDS else Topic.SENT, each.detail)
+                for each in self.disclosures
+            ),
+            *((Topic.PROTECTION, text) for text in self.caveats),
+            *((Topic.UPDATES, text) for text in self.update_caveats),
+            (Topic.PROTECTION, self.level),
+        ]
 
     def find_warning(self) -> str:
         """Return the first warning about single rows, or an empty string."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypedDict
 
 import msgspec
 
@@ -24,7 +24,7 @@ from protocol.vertical import VerticalCard
 
 from ..learning.embeddings import NOUNS, find_embedding
 from ..learning.local_statistics import uses_stored_statistics
-from .disclosures import TRUST_WARNING, DisclosureRecord, Kind
+from .disclosures import TRUST_WARNING, DisclosureRecord, Kind, Topic
 
 MAX_WORDS: Final = 120
 """Maximum length of a displayed form, without its list of columns. It takes about half a minute to
@@ -44,7 +44,7 @@ RequestKind = Literal[
     "task", "custom", "study", "question", "vertical", "scores", "approval", "standing"
 ]
 
-PERMANENCE: Final = "This permanently weakens protection in your other tasks too."
+PERMANENCE: Final = "That then holds for your other tasks too, permanently."
 
 FORMAT_DISCLOSURE: Final = "whether your file's format fits"
 """The one fact about a file that noise does not hide, because a device that cannot read it stays
@@ -93,6 +93,8 @@ class ShortForm(msgspec.Struct, frozen=True, kw_only=True):
     subject: RequestKind | None = None
     noun: str = "row"
     """The word for one of the owner's examples, such as "picture"."""
+    headings: list[str] = msgspec.field(default_factory=list)
+    """The heading of each of the `details`, unless they are too few to need any."""
 
     def to_dict(self) -> dict[str, Any]:
         """Return the form as JSON values."""
@@ -180,7 +182,7 @@ def build_task_form(task: Task, record: DisclosureRecord, withdrawal: str) -> Sh
         sends=rename_rows(f"{content} {audience}", noun),
         risk=rename_rows(_describe_risk(record), noun),
         stop=rename_rows(_describe_task_stop(task), noun),
-        details=_list_details(task.about, [*record.list_details(), withdrawal]),
+        **_list_details(task.about, [*record.list_topics(), (Topic.WITHDRAWAL, withdrawal)]),
     )
 
 
@@ -248,7 +250,7 @@ def build_custom_form(task: CustomTask, record: DisclosureRecord, withdrawal: st
         sends=_describe_custom_traffic(task, record),
         risk=risk,
         stop="The model keeps what it has learned.",
-        details=_list_details(task.about, [*record.list_details(), withdrawal]),
+        **_list_details(task.about, [*record.list_topics(), (Topic.WITHDRAWAL, withdrawal)]),
     )
 
 
@@ -303,7 +305,7 @@ def build_study_form(
         sends=f"{content} {audience}",
         risk=risk,
         stop="Answers already given cannot be recalled.",
-        details=_list_details(card.about, record.list_details()),
+        **_list_details(card.about, record.list_topics()),
     )
 
 
@@ -324,6 +326,7 @@ def build_question_form(
         columns=read,
         stop="An answer cannot be recalled.",
         details=[f"The exact query: {text}", *study.details],
+        headings=[Topic.REQUEST.value, *study.headings],
     )
 
 
@@ -352,7 +355,7 @@ def build_vertical_form(
         sends=f"Encrypted columns and sums. {sends}",
         risk=_describe_risk(record),
         stop="Joint predictions end. Nothing sent can be recalled.",
-        details=_list_details(card.about, record.list_details()),
+        **_list_details(card.about, record.list_topics()),
     )
 
 
@@ -373,7 +376,7 @@ def build_scores_form(task: ShortForm, rows: int, examples: Sequence[str]) -> Sh
         sends=f"One rounded score for each row, computed from your columns. Only {task.requester} sees it.",
         risk=f"{TRUST_WARNING} Each score reveals something about your values in that row.",
         stop="A score cannot be recalled.",
-        details=_list_details(listed, task.details),
+        **_list_details(listed, list(zip(task.headings, task.details, strict=True))),
     )
 
 
@@ -383,10 +386,17 @@ def _shorten(text: str) -> str:
     return start if start == " ".join(words) else f"{start}…"
 
 
-def _list_details(about: str, details: Sequence[str]) -> list[str]:
-    """Return `details`, preceded by the requester's description if the short form shows only its
-    start.
+class _Details(TypedDict):
+    details: list[str]
+    headings: list[str]
+
+
+def _list_details(about: str, topics: Sequence[tuple[str, str]]) -> _Details:
+    """Return the fields for pairs of a heading and a text. The requester's description precedes
+    them if the short form shows only its start.
     """
-    if _shorten(about) == " ".join(about.split()):
-        return list(details)
-    return [f"In full: “{about}”", *details]
+    if _shorten(about) != " ".join(about.split()):
+        topics = [(Topic.REQUEST, f"In full: “{about}”"), *topics]
+    return _Details(
+        details=[text for _, text in topics], headings=[str(heading) for heading, _ in topics]
+    )

@@ -74,9 +74,9 @@ def _describe_later_columns(terms: StandingTerms) -> str:
 def _list_requests(terms: StandingTerms, total_epsilon: float | None) -> list[str]:
     requests = []
     if terms.trees:
-        requests.append("models, including trees and k-means")
+        requests.append("models, even those that often reveal rows")
     elif terms.updates is not None:
-        requests.append("models other than trees and k-means")
+        requests.append("ordinary models")
     if terms.exact_times:
         requests.append("formulas and exact studies, with event times")
     elif terms.exact_answers:
@@ -98,6 +98,8 @@ def _list_details(terms: StandingTerms, last_day: str | None) -> list[str]:
     uncovered = "unmasked tasks, custom models"
     if terms.open_tasks:
         uncovered = "custom models"
+    if not terms.trees:
+        uncovered += ", boosted trees, k-means"
     details = [
         f"A request is accepted only if it discloses nothing but these: {listed}.",
         "Each acceptance is announced on this device, and the audit log names this standing consent. Each task or study then has its own "

@@ -82,7 +82,12 @@ def derive_task_record(task: Task) -> DisclosureRecord:
     ]
     columns, targets = list_source_columns(task)
     return DisclosureRecord(
-        tuple(disclosures), tuple(_list_caveats(task)), task.epsilon, tuple(columns), tuple(targets)
+        tuple(disclosures),
+        tuple(_list_caveats(task)),
+        task.epsilon,
+        tuple(columns),
+        tuple(targets),
+        tuple(_list_update_caveats(task)),
     )
 
 
@@ -351,7 +356,7 @@ def _list_caveats(task: Task) -> list[str]:
         return _list_noise_caveats(task)
     if not task.has_private_sums:
         return [_OTHER_SECURE_TASKS]
-    return [*_list_masking_caveats(task), *_list_update_caveats(task)]
+    return _list_masking_caveats(task)
 
 
 def _list_noise_caveats(task: Task) -> list[str]:
@@ -386,6 +391,8 @@ def _list_masking_caveats(task: Task) -> list[str]:
 
 
 def _list_update_caveats(task: Task) -> list[str]:
+    if task.epsilon is not None or not task.has_private_sums:
+        return []
     if task.updates is None:
         return [
             f"New rows are added, and a departed device's rows are removed, when {spell_number(task.quorum)} devices have new data."

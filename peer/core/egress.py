@@ -15,7 +15,7 @@ import json
 from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from dataclasses import replace
 from hashlib import sha256
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -32,6 +32,7 @@ from ..consent.grants import (
     find_denial_reason,
 )
 from ..consent.signed_grant import SignedGrant
+from ..tabular.mapping.column_names import ABSENT
 from .custom_models.checkpoints import StoreStep
 from .custom_models.training_run import CustomRun
 from .events import Action, Persist, Seconds, TaskId
@@ -44,16 +45,22 @@ from .tasks.participation import Participation
 
 NO_TERMS = Grant()
 
+COLUMN_LIST_PERIOD_S: Final = 900
+"""The audit log lists a task's unchanged columns once in each period, because a wide table would
+multiply the size of its lines. A day begins with such a period in every time zone.
+"""
+
 
 class Consent(NamedTuple):
     """The owner's consent to a task or other activity, with its labels for the audit log. `grant`
-    is None without consent.
+    is None without consent. `columns` are the local columns that the activity reads.
     """
 
     id: bytes
     name: str
     grant: Grant | None
     grant_name: str = ""
+    columns: tuple[str, ...] = ()
 
 
 class _Admission(NamedTuple):
@@ -120,6 +127,8 @@ class EgressGate:
         self._admissions: dict[bytes, _Admission] = {}
         """The latest admitted aggregation session of each task."""
         self._lines: list[AuditEntry] = []
+        self._listed_columns: dict[bytes, tuple[float, tuple[str, ...]]] = {}
+        """The period in which the audit log has last listed each task's columns, and that list."""
         self._exact_datasets: dict[str, str] = {}
         """The labels of datasets that were used without noise since the last write."""
 
@@ -358,11 +367,13 @@ class EgressGate:
         id to cite in the audit log.
         """
         record = self._records.get(participation.task_id)
+        opened = participation.rows.opened if isinstance(participation, Participation) else None
         return Consent(
             participation.task_id,
             participation.task.name,
             self.grant(participation),
             record.name if record else "",
+            () if opened is None else tuple(opened.columns),
         )
 
     def find_denial(
@@ -454,7 +465,7 @@ class EgressGate:
         payload = b"".join(messages.values())
         destination = f"{grant.publish.topic} at {grant.publish.broker}"
         entry = build_broadcast_entry(consent.id, consent.name, part, payload, now)
-        self._log(consent, replace(entry, who=destination))
+        self._log(consent, replace(entry, who=destination, columns=consent.columns))
         return messages
 
     def release_answer(self, participation: Participation, payload: bytes, now: Seconds) -> bool:
@@ -534,6 +545,7 @@ class EgressGate:
             self._name_of(to),
             len(payload),
             payload_digest or digest(payload),
+            columns=consent.columns,
         )
 
     def _log(self, consent: Consent, entry: AuditEntry) -> None:
@@ -547,6 +559,11 @@ class EgressGate:
         """
         subject = Subject(sent.task, sent.part)
         self._last[subject] = sent.at
+        listing = (sent.at // COLUMN_LIST_PERIOD_S, sent.columns)
+        if self._listed_columns.get(sent.task) == listing:
+            sent = replace(sent, columns=())
+        elif sent.columns:
+            self._listed_columns[sent.task] = listing
         self._lines.append(replace(sent, grant=self._grant_names.get((sent.to, subject), "")))
 
     def _mark_exact(self, participation: Participation) -> None:
@@ -575,6 +592,11 @@ class EgressGate:
             if self._lines and isinstance(action, Persist) and not _stores_only_steps(action):
                 actions[index] = Persist((*action.records, *self.take_audit_entries()))
         return actions
+
+
+def list_mapped_columns(names: Iterable[str], mapping: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the local names of those of a card's columns that a mapping reads."""
+    return tuple(mapping.get(name) or name for name in names if mapping.get(name) != ABSENT)
 
 
 def build_broadcast_entry(

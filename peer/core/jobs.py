@@ -91,6 +91,8 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     """True if the training rows have no labels for one of several targets."""
     first_rows_hash: str | None = None
     """The hash of the statistics of the first training rows, if the job has asked for it."""
+    columns: Sequence[str] = ()
+    """The local columns that were read. The daemon adds them, since it knows the mapping."""
 
     def to_json(self) -> dict[str, Any]:
         values = super().to_json()
@@ -100,6 +102,7 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
         del values["ignored_columns"]  # A first acceptance adds it to the notes.
         del values["lacks_target"]  # The notes say so, where it matters.
         del values["first_rows_hash"]  # Only the core compares it.
+        del values["columns"]  # Only the audit log names them.
         del values["train_classes"]  # Only the list of classes shows them.
         for name in ("view", "file_problem", "file_advice", "is_partly_labelled"):
             if values[name] is None:

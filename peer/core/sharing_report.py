@@ -10,6 +10,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
+from msgspec.structs import replace
+
+from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId
 
 from ..consent.grants import SESSION_REASONS, DenialReason
@@ -63,6 +66,7 @@ NOT_ACCEPTED: Final = Obstacle("not-accepted", "you have not accepted", False)
 DECLINED: Final = Obstacle("declined", "you have declined", False)
 LEFT: Final = Obstacle("left", "you have left", False)
 NOT_CONNECTED: Final = Obstacle("not-connected", "the device is not connected", True)
+TOO_FEW: Final = Obstacle("too-few-devices", "the task needs more devices first", True)
 
 DECISION_OBSTACLES: Final = {OwnerDecision.OFFERED: NOT_ACCEPTED, OwnerDecision.LEFT: LEFT}
 
@@ -96,7 +100,12 @@ class SharingReporter:
             obstacle = _explain_denial(task.denial)
         kind: ActivityKind = "custom" if task.task_id in context.table.custom else "task"
         partners = {*context.view.list_participants(task.task_id), *cohort}
-        return self._describe(kind, context.gate.get_consent(task), partners, obstacle)
+        record = self._describe(kind, context.gate.get_consent(task), partners, obstacle)
+        is_secure = isinstance(task.task, Task) and task.task.has_private_sums
+        if not is_secure or len(partners | {context.me}) >= task.task.quorum:
+            return record
+        devices = [replace(each, obstacle=each.obstacle or TOO_FEW) for each in record.devices]
+        return replace(record, devices=devices)
 
     def describe_study(self, member: Member) -> ActivitySharing:
         log = member.log

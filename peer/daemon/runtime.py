@@ -46,7 +46,7 @@ from ..core.events import (
     Train,
     Trained,
 )
-from ..core.jobs import JobDone, ReadCheckpoint, ReleaseMemory
+from ..core.jobs import JobDone, ReadCheckpoint, ReleaseMemory, RowsOpened
 from ..core.node import Node, NodeConfig
 from ..core.notifications import MemberJoined
 from ..core.persisted_records import KeepAuthority, KeepLeaf, Saved
@@ -76,6 +76,7 @@ from .data_watcher import POLL_S
 from .device_conditions import DeviceConditionMonitor
 from .listening_port import is_listed_address, listen
 from .model_update_times import ModelUpdateTimes
+from .read_columns import add_read_columns
 from .software_updater import UpdateAgent
 from .trainer_jobs import Publish, TrainerJobs
 
@@ -359,7 +360,12 @@ class PeerRuntime:
             release_free_memory()
             return request.answer(JobDone())
         if not isinstance(request.job, ReadCheckpoint):
-            return await self.jobs.run(request)
+            response = await self.jobs.run(request)
+            known = self.node.participations.get(request.task)
+            if known is None or not isinstance(response.result, RowsOpened):
+                return response
+            table = self._sources.table(request.task, known.task.name)
+            return add_read_columns(response, known.task, table)
         # The writer reads the file, because Windows cannot replace or delete one that is open.
         loop = asyncio.get_running_loop()
         read = partial(read_checkpoint, self._home.path, request.task)

@@ -11,12 +11,14 @@ import logging
 import time
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from protocol.membership.identity import Identity
 
 from .. import __version__
 from ..core.tasks.lifecycle import TaskLifecycle
+from ..core.tasks.table import TaskTable
 from ..home.config import Config, ConfigError, Home, save_identity
 from ..home.declined_tasks import DeclinedRequests
 from ..text.errors import ControlError, Exit
@@ -119,7 +121,11 @@ class RuntimeSupervisor:
             self._home, self._sources, self.clock, self._publish, f"chinwag/{__version__}"
         )
         await runtime.start(port)
-        runtime.node.extensions.get(TaskLifecycle).is_declined = self._declined.includes
+        lifecycle = runtime.node.extensions.get(TaskLifecycle)
+        lifecycle.is_declined = self._declined.includes
+        self._declined.find_secure_predecessor = partial(
+            _find_secure_predecessor, lifecycle.context.table
+        )
         self.current = runtime
         self._running = self.start_essential("runtime", runtime.run())
         self._has_runtime.set()
@@ -221,3 +227,12 @@ class RuntimeSupervisor:
         self.since = min(self.since, self.clock.now())
         await self._start_or_exit(port)
         self._publish("clock.corrected", {"seconds": round(lead_s)})
+
+
+def _find_secure_predecessor(table: TaskTable, original_id: str) -> str | None:
+    """Return the original id of the secure task that an open one continues, if there is one."""
+    for known in table.supported.values():
+        if known.original_id.hex() == original_id:
+            secure = table.find_secure_predecessor(known.task_id)
+            return None if secure is None else secure.original_id.hex()
+    return None

@@ -116,14 +116,16 @@ def build_question(
     preselected: Answer = "network"
     if time_axis is not None:
         preselected = "linear"
-        reason = f"The rows form a time series in {time_axis}, whose trend a network cannot follow."
+        reason = f"The rows form a time series in {time_axis}, whose trend a neural network cannot follow."
     elif is_mine:
         reason = "Your devices may see each other's values anyway."
     elif gain is not None:
-        reason = f"On this file, the network reaches {gain}."
+        reason = f"On this file, the neural network reaches {gain}."
     else:
         preselected = "linear"
-        reason = "This file shows no clear gain from the network, but the rows of all devices may."
+        reason = (
+            "This file shows no clear gain from a neural network, but the rows of all devices may."
+        )
     is_waiting = linear.has_private_sums and KINDS[linear.model].is_trained
     linear_price = ITERATIVE_PRICE if is_waiting else LINEAR_PRICE
     network_price = SECURE_PRICE if neural.has_private_sums else GOSSIP_PRICE

@@ -20,6 +20,7 @@ import msgspec
 from protocol.membership.identity import PeerId, format_short_id
 
 from ..consent.disclosure_kinds import ROW_SCORES, describe_part
+from ..learning.embeddings import summarize_columns
 from .audit_log import open_snapshot
 
 DEFAULT_REPORT_DAYS: Final = 31
@@ -45,15 +46,19 @@ class DailyTotal:
 
     `who` is the peer's name and `name` is the task's. `own` counts messages with local statistics
     not yet averaged with any other peer's. `parts` lists the kinds of disclosure. It is empty for
-    days whose entries were pruned, because summaries do not record them.
+    days whose entries were pruned, because summaries do not record them. `columns` are those that
+    the task read on that day, or None if a release has sent something without recording them.
     """
 
     who: str
     name: str
+    first: float
+    last: float
     exchanges: int = 0
     bytes: int = 0
     own: int = 0
     parts: tuple[str, ...] = ()
+    columns: list[str] | None = None
 
 
 class _Sum(msgspec.Struct):
@@ -82,6 +87,7 @@ class _Line(msgspec.Struct):
     bytes: int = 0
     is_own: bool = False
     sums: list[_Sum] | None = None
+    columns: list[str] | dict[str, list[str]] | None = None
 
 
 class DailyAuditTotals:
@@ -93,6 +99,8 @@ class DailyAuditTotals:
         self._folder = folder
         self._lock = threading.Lock()
         self._amounts: dict[DailyKey, DailyTotal] = {}
+        self._columns: dict[tuple[int, str], list[str] | None] = {}
+        """The columns by day and task. An entry for one recipient lists them for all."""
         self._read = 0
         self._midnight = (0, 0)
 
@@ -107,7 +115,7 @@ class DailyAuditTotals:
                 self._scan_new_entries(database)
             days = sorted({key.day for key in self._amounts})[-last:]
             return {
-                key: replace(amount)
+                key: replace(amount, columns=self._columns[key.day, key.task])
                 for key, amount in sorted(self._amounts.items(), key=lambda item: item[0].day)
                 if key.day in days
             }
@@ -118,6 +126,7 @@ class DailyAuditTotals:
         if first > self._read + 1:
             # Unread entries were pruned, and their summaries overlap those already counted.
             self._amounts, self._read = {}, 0
+            self._columns = {}
         lines = "SELECT n, line FROM sent_sums WHERE n < :first AND n > :read UNION ALL SELECT n, line FROM sent WHERE n > :read ORDER BY n"
         decode = msgspec.json.Decoder(_Line).decode
         for number, line in database.execute(lines, {"first": first, "read": self._read}):
@@ -129,18 +138,33 @@ class DailyAuditTotals:
 
     def _add(self, line: _Line) -> None:
         if line.sums is None:
-            self._count(line.at, line, 1, int(line.is_own))
+            self._count(line.at, line.at, line, 1, int(line.is_own))
+            self._note_columns(line.task, line.columns if isinstance(line.columns, list) else None)
             return
+        by_task = line.columns if isinstance(line.columns, dict) else {}
         for summary in line.sums:
-            self._count((summary.since + summary.until) / 2, summary, summary.times, summary.own)
+            self._count(summary.since, summary.until, summary, summary.times, summary.own)
+            self._note_columns(summary.task, by_task.get(summary.task))
 
-    def _count(self, at: float, entry: _Line | _Sum, times: int, own: int) -> None:
+    def _note_columns(self, task: str, columns: list[str] | None) -> None:
+        """Add the columns of the entry that was just counted to those of its day."""
+        key = (self._midnight[0], task)
+        known = self._columns.setdefault(key, [])
+        if known is None or columns is None:
+            self._columns[key] = None
+        elif columns:
+            self._columns[key] = list(dict.fromkeys([*known, *columns]))
+
+    def _count(self, first: float, last: float, entry: _Line | _Sum, times: int, own: int) -> None:
+        at = (first + last) / 2
         if not self._midnight[0] <= at < self._midnight[1]:
             self._midnight = local_day_bounds(at)
         key = DailyKey(self._midnight[0], entry.to, entry.task)
         amount = self._amounts.get(key)
         if amount is None:
-            amount = self._amounts[key] = DailyTotal(entry.who, entry.name)
+            amount = self._amounts[key] = DailyTotal(entry.who, entry.name, first, last)
+        amount.first = min(amount.first, first)
+        amount.last = max(amount.last, last)
         amount.who, amount.name = entry.who or amount.who, entry.name
         amount.exchanges += times
         amount.bytes += entry.bytes
@@ -168,6 +192,9 @@ class DailyRow(TypedDict):
     own_sums: int
     contents: list[str]
     has_row_scores: bool
+    columns: list[str] | None
+    first_time: str
+    last_time: str
 
 
 def format_daily_totals(
@@ -199,6 +226,9 @@ def format_daily_totals(
             "own_sums": amount.own,
             "contents": [describe_part(part) for part in amount.parts],
             "has_row_scores": ROW_SCORES in amount.parts,
+            "columns": None if amount.columns is None else summarize_columns(amount.columns),
+            "first_time": time.strftime("%H:%M", time.localtime(amount.first)),
+            "last_time": time.strftime("%H:%M", time.localtime(amount.last)),
         }
         for key, amount in totals.items()
     ]

@@ -7,7 +7,7 @@ as offered. Authors are identified by key, so a block survives a rename or a cha
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final, Literal, TypedDict
 
@@ -37,6 +37,8 @@ class DeclinedRequests:
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / FILE
+        self.find_secure_predecessor: Callable[[str], str | None] = lambda task: None
+        """Returns the secure task that an open one continues. Both have their original ids."""
         self.tasks: dict[str, float]
         self.authors: dict[str, BlockedAuthor]
         try:
@@ -59,13 +61,24 @@ class DeclinedRequests:
             return None
         if task.get("author") in self.authors:
             return "forever"
-        if task.get("original_id", task["id"]) in self.tasks:
+        if self.find_entry(task.get("original_id", task["id"])):
             return "later"
         return None
 
     def includes(self, task: str, author: str) -> bool:
         """Return True if the owner has postponed the task or blocked its author."""
-        return task in self.tasks or author in self.authors
+        return bool(self.find_entry(task)) or author in self.authors
+
+    def find_entry(self, task: str) -> str | None:
+        """Return the id under which a task is postponed, if it is.
+
+        Going on by gossip only discloses more, so an owner who has declined the secure task is not
+        asked again.
+        """
+        if task in self.tasks:
+            return task
+        secure = self.find_secure_predecessor(task) if self.tasks else None
+        return secure if secure in self.tasks else None
 
     def postpone(self, task: str, at: float) -> None:
         """Record that the owner postponed the decision on an offered task at Unix time `at`. Raises
@@ -83,8 +96,9 @@ class DeclinedRequests:
         """Undo the postponement of the tasks, or the blocking of the task authors, with the given
         ids.
         """
+        entries = set(map(self.find_entry, ids))
         self._save(
-            {k: v for k, v in self.tasks.items() if k not in ids},
+            {k: v for k, v in self.tasks.items() if k not in entries},
             {k: v for k, v in self.authors.items() if k not in ids},
         )
 

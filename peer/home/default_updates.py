@@ -46,7 +46,7 @@ CHOICES: Final = (
         "Under secure aggregation, other members can work out this site's totals, but not a single edit. "
         f"Nothing waits for another owner's approval. {GOSSIP_CAVEAT}",
         "An organisation's: secure tasks reveal its totals, but no single edit",
-        "In a secure task, the others can work out your totals, but not a single edit.",
+        "Where sums are encrypted, the others can work out your totals, but not a single edit.",
     ),
     PolicyChoice(
         "batched",
@@ -54,7 +54,7 @@ CHOICES: Final = (
         "Under secure aggregation, other members see only totals over several devices. "
         f"Changes can wait for new rows or approvals on other devices. {GOSSIP_CAVEAT}",
         "A person's or household's: secure tasks reveal only multi-device totals; updates can wait",
-        "In a secure task, the others see only totals of several devices, so updates can wait.",
+        "Where sums are encrypted, the others see only totals of several devices, so updates can wait.",
     ),
     PolicyChoice(
         own_devices.UPDATES,

@@ -24,18 +24,22 @@ if TYPE_CHECKING:
 
 
 class ColumnReader(ResponseModel, frozen=True):
-    """Running work that reads withheld `columns`, by their local names. `next` ends that."""
+    """Running work that reads withheld `columns`, by their local names. `next` ends that.
+
+    So does accepting the work again with the entries `map`. If there are none, the work cannot do
+    without the columns, and the device must leave it.
+    """
 
     id: str
     name: str
     kind: ActivityKind
     columns: list[str]
     next: str
+    map: dict[str, str]
 
 
-def list_readers(daemon: Daemon) -> list[ColumnReader]:
-    """Return the open work that reads withheld columns. Raises ControlError."""
-    withheld = daemon.datasets.registry.load_withheld()
+def list_readers(daemon: Daemon, withheld: WithheldColumns) -> list[ColumnReader]:
+    """Return the open work that reads any of these columns. Raises ControlError."""
     tasks = daemon.tasks()
     closed = {task["id"] for task in tasks if task["is_closed"]}
     names = [task["name"] for task in tasks if not task["is_closed"]]
@@ -47,20 +51,23 @@ def list_readers(daemon: Daemon) -> list[ColumnReader]:
         reference = format_reference(use.name, use.id)
         if names.count(use.name) > 1:
             reference = use.id[:SHORT_ID_DIGITS]
-        columns, command = _find_reads(daemon, use, withheld, reference)
+        columns, mapping = _find_reads(daemon, use, withheld)
+        command = f"{use.leave_command} {reference}"
+        if mapping:
+            entries = [f"{name}={value}" for name, value in mapping.items()]
+            command = use.format_mapping_command(reference, entries)
         if columns and use.id not in closed:
-            readers.append(ColumnReader(use.id, use.name, use.kind, columns, command))
+            readers.append(ColumnReader(use.id, use.name, use.kind, columns, command, mapping))
     return readers
 
 
 def _find_reads(
-    daemon: Daemon, use: DatasetUse, withheld: WithheldColumns, reference: str
-) -> tuple[list[str], str]:
-    """Return the withheld columns that some work reads, and the command that ends that."""
-    departure = f"{use.leave_command} {reference}"
+    daemon: Daemon, use: DatasetUse, withheld: WithheldColumns
+) -> tuple[list[str], dict[str, str]]:
+    """Return the withheld columns that some work reads, and the mapping entries that end that."""
     vertical = daemon.node.extensions.get(VerticalCoordinator).tasks.get(bytes.fromhex(use.id))
     if vertical is not None:
-        return withheld.select(vertical.table.read_columns), departure
+        return withheld.select(vertical.table.read_columns), {}
     registry = daemon.datasets.registry
     work = daemon.history.find_work(bytes.fromhex(use.id))
     dataset = registry.find(use.source)
@@ -71,6 +78,5 @@ def _find_reads(
     series = withheld.select(list_series(work, dataset, use.mapping))
     columns = list(dict.fromkeys([*reads.values(), *series]))
     if series or any(is_indispensable(work, name) for name in reads):
-        return columns, departure
-    entries = [f"{name}={ABSENT}" for name in reads]
-    return columns, use.format_mapping_command(reference, entries)
+        return columns, {}
+    return columns, dict.fromkeys(reads, ABSENT)

@@ -10,6 +10,7 @@ from ..analytics.queries.query_results import Answer
 from ..analytics.queries.request_schemas import QuestionRequest, StudyOptions
 from ..consent.short_forms import ShortForm
 from ..status.status_fields import WaitStatus
+from ..text.reading_doubt import ReadingDoubt
 from .requests import RequestModel
 from .responses import ResponseModel
 from .responses.base import MessageDetails
@@ -211,6 +212,8 @@ class StudySummary(StudyProposal, frozen=True):
     next: str | None
     former_source: str | None
     """For a study that this device takes no part in, the file last given to one of its name."""
+    doubts: list[ReadingDoubt]
+    """The questions about this device's file that its owner has yet to answer."""
 
     key_order = (
         "id name about analyst is_analyst state decision source has_plan is_reviewed columns "
@@ -254,6 +257,7 @@ class AnswerDisplay(ResponseModel, frozen=True):
 
     table: list[list[str]]
     statistics: str
+    statistics_table: list[list[str]]
     sections: list[AnswerSection]
     footnotes: list[str]
     warnings: list[str]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 from ..local_api.response_model import ResponseModel
+from ..text.reading_doubt import ReadingDoubt
 
 DeviceState = Literal["training", "late", "idle", "absent", "left", "finished"]
 StopReason = Literal["rounds", "plateau", "target"]
@@ -136,13 +137,15 @@ class UnreadRows(ResponseModel, frozen=True):
 
 class OpenQuestion(ResponseModel, frozen=True):
     """A question about how this device's file is read, with the command for either answer. If it
-    `has_waiting_rows`, the task goes on without the new rows or files in question.
+    `has_waiting_rows`, the task goes on without the new rows or files in question. `doubt` holds
+    the answers as mapping entries, or as options of the source.
     """
 
     text: str
     if_yes: str
     if_no: str
     has_waiting_rows: bool
+    doubt: ReadingDoubt
 
 
 class SuspectCell(ResponseModel, frozen=True):

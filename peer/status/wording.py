@@ -78,9 +78,9 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.CORRECTIONS: "too few devices can contribute while {devices} must approve a small difference from rows released earlier",
     WaitCause.DISAGREEMENT: "the session cannot start, because the plan for it differs on {devices}[; no answer has come from {others}]",
     WaitCause.NO_ENTRY: "the session cannot start, because it is waiting for {devices} to enter it[, for up to {remaining} more]",
-    WaitCause.START: "the first aggregate is waiting {steps}[, for up to {remaining} more]",
+    WaitCause.START: "the first shared model is waiting {steps}[, for up to {remaining} more]",
     WaitCause.QUORUM: (
-        "{done} of the {total} devices that an aggregate needs can contribute[ {cluster}][ (each needs {n_rows} training rows)]"
+        "{done} of the {total} devices that the task needs can contribute[ {cluster}][ (each needs {n_rows} training rows)]"
         "[{if_kept}; until there are more, the model stays as it is]"
     ),
     WaitCause.GROUP_QUORUM: "fewer than {n_devices} devices are in groups that can train now",
@@ -93,15 +93,15 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
         "[, because the totals of {others} are no longer protected]; "
         "after 30 days of absence, the other owners can agree to go on without a device"
     ),
-    WaitCause.OUTDATED: "{offline} must approve the next aggregate",
-    WaitCause.UNREADABLE: "the next aggregate is waiting for {devices} (unable to read its rows)",
-    WaitCause.PEER_PAUSED: "the next aggregate is waiting for {devices} (may not share now, or unable to read its rows)",
+    WaitCause.OUTDATED: "{offline} must approve the next update",
+    WaitCause.UNREADABLE: "the next update is waiting for {devices} (unable to read its rows)",
+    WaitCause.PEER_PAUSED: "the next update is waiting for {devices} (may not share now, or unable to read its rows)",
     WaitCause.INTERRUPTED: (
         "training was interrupted and continues when {devices} (offline) is back. Sums without it could expose its data, "
         "so until then no task can use these rows, unless {n_devices} devices each add {n_rows} new ones"
     ),
     WaitCause.OFFLINE: (
-        "the next aggregate is waiting for {offline} (offline)[, or for {batch}]"
+        "the next update is waiting for {offline} (offline)[, or for {batch}]"
         "[{if_kept}; after 30 days of absence, the other owners can agree to go on without a device]"
     ),
     WaitCause.RESTORED: (
@@ -329,7 +329,8 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
         "chinwag task take-over {reference}", "choose “Take over” under Sharing"
     ),
     RemedyKind.REVISE_TO_OPEN: Instruction(
-        "chinwag task revise {reference} --privacy open", "choose “Go on by gossip” on Home"
+        "chinwag task revise {reference} --privacy open",
+        "choose “Go on with fewer devices” on Home",
     ),
     RemedyKind.REVISE_TO_SECURE: Instruction(
         "chinwag task revise {reference} --privacy sums",

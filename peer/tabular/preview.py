@@ -131,10 +131,16 @@ def inspect_source(
                 mapping,
                 needs_target=task.has_target,
             )
+        except ColumnMismatch as error:
+            plain = f"The file has no column {', '.join(error.missing)}."
+            unfit[key] = UserMessage(error.sentence, plain)
         except DataError as error:
             unfit[key] = error.sentence
     about = {"source": source_label(source), "columns": columns, "said": overrides}
     about |= {"dataset": source_id(source), "layout": dict(table.source.layout)}
+    converted = table.dialect.converted
+    if converted is not None and len(converted.sheets) > 1:
+        about |= {"sheet": converted.part, "sheets": list(converted.sheets)}
     about["first_rows"] = _read_first_rows(source)
     about |= _group_notes([*profile.problems, *profile.notes], overrides)
     if card:

@@ -87,7 +87,8 @@ class Owner:
             summary.click()
 
     def audit(self, name: str) -> None:
-        assert audit_page(self.page, name, schemes=("light",)) == []
+        problems = audit_page(self.page, name, schemes=("light",))
+        assert not problems, problems
         self.page.set_viewport_size({"width": 1280, "height": 800})
 
     def write(self, name: str, table: Mapping[str, Any] | pd.DataFrame) -> Path:

@@ -41,7 +41,7 @@ def test_owner_adds_categories_sees_the_block_and_approves_a_correction(devices,
         assert sentence in page.inner_text("main")
     page.get_by_role("button", name="Accept", exact=True).click()
     window.wait_for_text("Accept similar requests from")
-    page.get_by_role("button", name="Decline").click()
+    page.get_by_role("button", name="Keep asking me").click()
     window.wait_for_text("You allow 1 task")
     page.get_by_role("link", name="Home", exact=True).click()
     window.wait_for_text(f"waiting for {third.host.name} to accept")

@@ -123,7 +123,6 @@ def test_task_with_definitions_is_created_and_accepted_with_another_unit(sites):
     window.wait_for_text("You can predict or learn from death5.")
     page.get_by_label("Column to predict").select_option("death5")
     window.wait_for_text("would give away death5: months, died.")
-    page.locator("summary", has_text="More options").click()
     page.locator("#confirm-open").check()
     assert audit_page(page, "task-definitions", **PHONE) == []
     page.get_by_role("button", name="Ask the others").click()
@@ -178,9 +177,8 @@ def test_unit_that_only_the_table_states_is_asked_for_and_a_wrong_factor_is_noti
     assert main([*analyst, "ask", "mean", "creatinine"]) == 4
     page.reload()
     sites.window.wait_for_text("so questions on it are refused")
-    page.get_by_text("Change the file or the options").click()
     page.get_by_label("Is it in the study's unit?").select_option("Yes")
-    page.get_by_role("button", name="Accept", exact=True).click()
+    page.get_by_role("button", name="Save the answer").click()
     sites.wait_until(lambda: not sites.controls[1].get("/studies")["studies"][0]["warnings"])
     confirmation = ["study", "accept", "trial", "--map", "creatinine: scale=same", "--yes"]
     assert main([*analyst, *confirmation]) == 0

@@ -52,7 +52,7 @@ def test_failed_download_can_be_tried_again(windows, tmp_path):
             owner.click("Use these examples")
             owner.click("Download it")
             owner.sees("cannot be downloaded", ".trouble")
-            assert "Downloading the encoder" not in owner.read()
+            assert "Downloading the helper model" not in owner.read()
             assert "red: 6 pictures" in owner.read()
         owner.audit("failed-download")
         assert owner.get("/tasks")["tasks"] == []

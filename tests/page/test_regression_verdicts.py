@@ -94,6 +94,7 @@ def test_five_screens_give_one_verdict_and_one_pair_of_scores(windows, sites, na
     page.goto(device.chinwag("open", "--json").json["url"])
     page.get_by_text(verdict).wait_for()
     sentence = f"R² {served}. Alone, this device scores {alone}."
+    page.get_by_text("On average within").wait_for()
     page.get_by_text(sentence.replace("-", "−")).wait_for()
     assert audit_page(page, f"home-{name}", schemes=("light",), widths=(1280,)) == []
     page.get_by_role("link", name="Learning").click()

@@ -84,7 +84,7 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
         page.get_by_label("Hold each question").check()
         page.get_by_role("button", name="Accept", exact=True).click()
         window.wait_for_text("Accept similar requests from")
-        page.get_by_role("button", name="Decline").click()
+        page.get_by_role("button", name="Keep asking me").click()
         assert run(1, "study", "start", "--yes")[1]["state"] == "running"
         assert run(1, "ask", "mean", "age", "--by", "sex", "--timeout", "0")[0] == 8
         window.wait_for_text("answer question")

@@ -8,6 +8,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from peer.learning.export.formats import load
+
 from .owners import make_houses, share_task, start_owners
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -48,7 +50,7 @@ def test_answer_about_a_value_outlives_a_restart_and_a_new_upload(owner):
     owner.upload(path)
     owner.sees("6 missing values")
     owner.click("It was measured")
-    owner.sees("as you said")
+    owner.sees("In depth, -999 is a real value, as you said.")
     for interrupt in (restart, lambda each: each.upload(path)):
         interrupt(owner)
         owner.go_to("/data")
@@ -72,9 +74,10 @@ def test_stored_header_is_kept_while_it_fits_and_questioned_otherwise(owner):
     path.write_text(titled)
     owner.upload(path)
     owner.sees("export.csv", "h1")
+    owner.unfold("Change how the file is read")
     owner.page.get_by_label("Header:").fill("4")
     owner.click("Read the file again")
-    owner.sees("Header 4, as you said")
+    owner.sees("The header is line 4, as you said")
     path.write_text(titled + plain.splitlines()[1] + "\n")
     owner.upload(path)
     owner.sees("71 rows")
@@ -111,6 +114,7 @@ def test_followed_original_keeps_the_layout_while_it_fits(owner):
     path = owner.write("lots.csv", lots[:60].set_axis(list("abcd"), axis=1))
     owner.upload(path)
     owner.sees("lots.csv", "h1")
+    owner.unfold("Change how the file is read")
     owner.page.get_by_label("Header:").fill(names)
     owner.click("Read the file again")
     owner.sees("as you said")
@@ -154,9 +158,10 @@ def test_followed_file_is_asked_for_its_header_and_takes_an_encoding(owner):
     owner.page.get_by_label("Header:").last.fill("town,size,age")
     owner.page.keyboard.press("Enter")
     owner.sees("towns.csv", "h1")
+    owner.unfold("Change how the file is read")
     owner.page.get_by_label("Encoding").fill("cp1250")
     owner.click("Read the file again")
-    owner.sees("Encoding cp1250, as you said")
+    owner.sees("The letters are read as cp1250, as you said")
     assert "Łódź" in owner.read(".first-rows")
 
 
@@ -178,11 +183,13 @@ def test_second_sheet_is_learned_from_and_predicted(owner):
     notes = pd.DataFrame({"week": range(30), "visits": np.arange(30) % 7})
     path = write_workbook(owner, "book.xlsx", notes=notes, houses=make_houses(3, 90))
     owner.upload(path)
-    owner.sees("It also has: houses")
+    owner.sees("This file has 2 sheets")
     assert "--sheet" not in owner.read()
-    owner.page.get_by_label("Name of the sheet").fill("houses")
-    owner.click("Read the file again")
+    owner.audit("sheets")
+    owner.page.get_by_label("This file has 2 sheets").select_option("houses")
     owner.sees("90 rows")
+    labels = [dataset["label"] for dataset in owner.get("/datasets")["datasets"]]
+    assert [label for label in labels if "book.xlsx" in label] == ["book.xlsx#houses"]
     owner.upload(write_workbook(owner, "book.xlsx", notes=notes, houses=make_houses(3, 95)))
     owner.sees("95 rows")
     owner.type("task", "new", "book", "--target", "price", "--yes")
@@ -317,9 +324,10 @@ def test_errors_name_the_field(owner):
     owner.upload(owner.write("sheds.csv", make_houses(10).add_prefix("shed_")))
     owner.go_to("/sharing")
     owner.unfold("requests in advance")
-    owner.page.get_by_label("up to this epsilon").fill("0")
+    owner.unfold("Further kinds of work")
+    owner.page.get_by_label("up to this privacy loss").fill("0")
     owner.click("Review the consent")
-    owner.sees("“Requests with noise, up to this epsilon” must be a number from 0.1 to 100.")
+    owner.sees("“Requests with noise, up to this privacy loss” must be a number from 0.1 to 100.")
     owner.go_to("/devices")
     owner.unfold("Name this device")
     owner.page.get_by_label("What should the others call").fill("")
@@ -350,10 +358,11 @@ def test_downloads_name_a_missing_library_and_work_with_it(windows, tmp_path, mo
         files = {}
         for stub in stubs:
             stub.unlink()
-            owner.page.get_by_label("File format").select_option(stub.stem)
+        for name in ("onnx", "skops", "npz"):
+            owner.page.get_by_label("File format").select_option(name)
             with owner.page.expect_download() as download:
                 owner.click("Download the model")
-            files[stub.stem] = download.value.path().read_bytes()
+            files[name] = download.value.path().read_bytes()
         row = {"area": 100.0, "age": 30.0, "rooms": 3.0}
         expected = owner.post("/predict/price", values=row)["now"]["answer"]
 
@@ -362,6 +371,11 @@ def test_downloads_name_a_missing_library_and_work_with_it(windows, tmp_path, mo
         owner.click("Download the model")
         owner.sees("The connection to the device was lost.")
 
+    (tmp_path / "model.npz").write_bytes(files["npz"])
+    with np.load(tmp_path / "model.npz", allow_pickle=False) as arrays:
+        assert all(np.isfinite(arrays[name]).all() for name in arrays.files)
+    predicted = load(tmp_path / "model.npz").predict(np.array([list(row.values())]))
+    assert predicted == pytest.approx([expected], rel=1e-4)
     model = skops_io.loads(files["skops"], skops_io.get_untrusted_types(data=files["skops"]))
     assert model.predict(pd.DataFrame([row])) == pytest.approx([expected], rel=1e-4)
     session = onnxruntime.InferenceSession(files["onnx"])

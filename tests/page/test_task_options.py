@@ -217,8 +217,8 @@ def test_device_without_a_column_scores_and_predicts_every_target(clinics):
     assert "days" not in [column["name"] for column in card["columns"]]
 
     clinics.review(without="pulse")
-    page.get_by_label("pulse is").select_option(label="not in my table")
-    page.get_by_label("days is").select_option("stay")
+    page.get_by_label("Your column for pulse").select_option(label="not in my table")
+    page.get_by_label("Your column for days").select_option("stay")
     window.wait_for_text("your stay")
     clinics.audit("targets-offer")
     clinics.allow()
@@ -322,7 +322,7 @@ def test_private_task_publishes_only_confirmed_values_and_shows_its_cost(clinics
     clinics.review()
     for cap, text in (
         ("1", "The task will wait until you raise the cap"),
-        ("4", "ε 0.00 of 4 spent"),
+        ("4", ": 4.00 left."),
     ):
         page.locator("summary", has_text="Change the cap").click()
         page.get_by_label("Total epsilon").fill(cap)
@@ -331,7 +331,7 @@ def test_private_task_publishes_only_confirmed_values_and_shows_its_cost(clinics
     clinics.audit("noise-offer")
     clinics.allow()
     clinics.draft("stroke", "Differential privacy").get_by_label("Add noise").check()
-    window.wait_for_text("ε 3.00 of 10 spent")
+    window.wait_for_text(": 9.27 left.")
 
 
 def test_page_asks_for_a_missing_header_and_applies_the_proposed_pivot(clinics):

@@ -126,7 +126,7 @@ def create_task(window):
     window.wait_for_text("has to be downloaded")
     look(window, "03-download")
     click(window, "Download it")
-    window.wait_for_text("Downloading the encoder")
+    window.wait_for_text("Downloading the helper model")
     look(window, "04-progress")
     window.page.get_by_label("Name", exact=True).fill("shapes")
     window.page.get_by_label("Purpose").fill("Which shape is this?")

@@ -50,7 +50,7 @@ def test_waits_are_ended_on_the_page(windows, devices):
     page.get_by_role("link", name="Match the columns").wait_for(timeout=60_000)
     assert audit_page(page, "renamed-column", schemes=("light",)) == []
     page.get_by_role("link", name="Match the columns").click()
-    page.get_by_label("heat is").select_option("sensor_2")
+    page.get_by_label("Your column for heat").select_option("sensor_2")
     page.get_by_text("your sensor_2").wait_for()
     assert audit_page(page, "match-columns") == []
     page.get_by_role("button", name="Use these columns").click()
@@ -64,7 +64,7 @@ def test_waits_are_ended_on_the_page(windows, devices):
     assert saved.map == {"heat": "sensor_2", "state:wron": "worn", "state:suond": "sound"}
 
     phone.chinwag("leave", "pumps")
-    page.get_by_role("link", name="Go on by gossip").click()
+    page.get_by_role("link", name="Go on with fewer devices").click()
     page.get_by_role("button", name="Replace the task").click()
     page.get_by_text("from an earlier total, so this device shares nothing").wait_for()
     departed = windows(phone.host, unfolds=True).page

@@ -138,9 +138,9 @@ def test_request_asks_for_a_missing_column_in_the_words_of_the_page(owners):
     bob.upload(bob.write("barns.csv", make_houses(41).rename(columns={"age": "q7"})))
     bob.go_to("/sharing")
     request = bob.page.locator(".request", has_text="join the task sheds")
-    request.get_by_label("age is").select_option(index=0)
+    request.get_by_label("Your column for age").select_option(index=0)
     bob.click("Accept", request)
-    bob.sees("Choose your column under “age is”.")
+    bob.sees("Choose your column for age.")
     assert "chinwag " not in request.inner_text()
 
 

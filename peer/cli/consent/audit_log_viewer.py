@@ -113,7 +113,7 @@ def _print_daily_totals(out: CommandOutput) -> None:
     if not totals:
         out.print_result({"days": []}, "Nothing derived from this device's rows has been sent.")
         return
-    rows = [["day", "task", "to", "times", "size", "your own sums, unmixed"]]
+    rows = [["day", "task", "to", "times", "size", "your own sums, unmixed", "first", "last"]]
     for entry in totals:
         day = time.strftime("%Y-%m-%d", time.localtime(entry.day))
         unmixed = plural(entry.own_sums, "time") if entry.own_sums else "–"
@@ -125,13 +125,24 @@ def _print_daily_totals(out: CommandOutput) -> None:
                 f"{entry.exchanges:,}",
                 format_bytes(entry.bytes),
                 unmixed,
+                entry.first_time,
+                entry.last_time,
             ]
         )
     out.print_result(
         {"days": [unwrap_response(entry) for entry in totals]},
         *out.table(rows),
+        "The columns that were read:",
+        *dict.fromkeys(_format_columns(entry) for entry in totals),
         *_format_contents(out, totals),
     )
+
+
+def _format_columns(entry: DayTold) -> str:
+    day = time.strftime("%Y-%m-%d", time.localtime(entry.day))
+    if entry.columns is None:
+        return f"  {day} {entry.task}: not recorded"
+    return f"  {day} {entry.task}: {', '.join(entry.columns) or 'none'}"
 
 
 def _read_daily_totals(out: CommandOutput) -> list[DayTold]:

@@ -16,7 +16,7 @@ from protocol.release_rule.statements import Status
 from protocol.studies.messages import Attempt, Readiness, StudyReport, StudyState
 
 from ...privacy.accounting import epsilon_to_rho
-from ..egress import NO_TERMS, Consent
+from ..egress import NO_TERMS, Consent, list_mapped_columns
 from ..events import Action, Seconds, Train, Trained
 from ..privacy_budgets import ROUNDING, BudgetExceeded
 from ..protocol_extension import NodeContext
@@ -103,11 +103,13 @@ class Member:
         is_granted = self.has_data or self.log.analyst == self.context.me
         enrolment = self.log.record.enrolment
         grant = NO_TERMS if enrolment is None else enrolment.grant
+        names = filter(None, [*(each.name for each in self.log.card.columns), self.log.card.person])
         return Consent(
             self.log.id,
             self.log.card.name,
             grant if is_granted else None,
             self.log.record.grant_name,
+            () if enrolment is None else list_mapped_columns(names, enrolment.mapping),
         )
 
     @property

@@ -114,7 +114,8 @@ def get_consent(task: VerticalTask, step: str = "") -> Consent:
         grant = Grant(only=tuple(task.counterparties))
     else:
         grant = None
-    return Consent(task.id, task.card.name, grant, task.grant_name)
+    columns = () if grant is None else tuple(task.table.read_columns)
+    return Consent(task.id, task.card.name, grant, task.grant_name, columns)
 
 
 class RunTable:

@@ -19,7 +19,7 @@ from ...daemon.data_sources import build_open_settings, has_chosen_split
 from ...daemon.work_history import Work
 from ...home.config import TaskTable
 from ...home.datasets import WithheldColumns, is_frame
-from ...home.withheld_columns import find_withheld_reads
+from ...home.withheld_columns import find_withheld_reads, list_local_names
 from ...schemas.grant_schemas import AcceptanceOnTerms
 from ...schemas.requests import Proposal
 from ...text.errors import ControlError, Exit
@@ -109,7 +109,11 @@ async def find_proposal(
     card = daemon.node.card(plan.work.id)
     source = plan.require_source()
     job = ProposeCategories(card, source, plan.data.mapping, is_forced, with_preview, named)
-    return await daemon.read_file(job)
+    found = await daemon.read_file(job)
+    # A withheld column is missing in every row, which is no category of this device's.
+    kept = [name for name in plan.list_withheld() if list_local_names(plan.data.dataset, name)]
+    categories = {name: texts for name, texts in found.categories.items() if name not in kept}
+    return msgspec.structs.replace(found, categories=categories)
 
 
 def plan_table(daemon: Daemon, plan: AcceptancePlan, request: AcceptanceOnTerms) -> TaskTable:

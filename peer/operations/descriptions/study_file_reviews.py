@@ -51,6 +51,14 @@ def _format_command(study: StudyReporter, entries: Mapping[str, str]) -> str:
     return f"{command} {format_map_options(entries)}"
 
 
+def _is_converted(log: StudyLog, file: StudyFile, doubt: ReadingDoubt) -> bool:
+    """Return True if the owner has answered a doubt with a unit, which awaits the next refresh."""
+    frozen = log.record.frozen_under.get(log.record.version)
+    return frozen is not None and any(
+        frozen.mapping.get(key) != file.mapping.get(key) for key in doubt.if_no
+    )
+
+
 def _describe_negative_age(study: StudyReporter, age: NegativeAge) -> str:
     statement = (
         f"age({age.start}, {age.end}) is negative in {plural(age.n_rows, 'row')} of this device's "
@@ -101,8 +109,10 @@ class FileReviews:
         _, _, reading, deadline = self._reads[log.id]
         await asyncio.wait([reading], timeout=max(deadline - time.monotonic(), 0.0))
         summary = study.describe()
-        units = describe_doubts(study, log.list_unit_doubts(file.mapping))
-        summary = replace(summary, warnings=[*summary.warnings, *units])
+        unit_doubts = log.list_unit_doubts(file.mapping)
+        warnings = [*summary.warnings, *describe_doubts(study, unit_doubts)]
+        unanswered = [doubt for doubt in unit_doubts if not _is_converted(log, file, doubt)]
+        summary = replace(summary, warnings=warnings, doubts=unanswered)
         preview = reading.result() if reading.done() else None
         if preview is None:
             return summary
@@ -113,7 +123,9 @@ class FileReviews:
         warnings = [*summary.warnings, *describe_doubts(study, unclear)]
         negative = [age for age in preview.negative_ages if age.name in ages]
         warnings += [_describe_negative_age(study, age) for age in negative]
-        return replace(summary, notes=notes, warnings=warnings)
+        return replace(
+            summary, notes=notes, warnings=warnings, doubts=[*unanswered, *preview.doubts]
+        )
 
     def _stat_file(self, file: StudyFile) -> object:
         """Return a stamp that changes with the file at which the study's dataset now points."""

@@ -228,6 +228,7 @@ class StudyReporter:
             decision=msgspec.convert(record.decision, Decision),
             source=enrolment.source if enrolment else None,
             former_source=None,
+            doubts=[],
             has_plan=card.plan is not None,
             is_reviewed=enrolment is not None and enrolment.is_reviewed,
             until=enrolment.until if enrolment else None,

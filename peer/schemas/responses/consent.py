@@ -96,7 +96,9 @@ class SentLine(ResponseModel, frozen=True):
     """One audit log entry, which records when and to whom data was sent for a task, and how many
     bytes.
 
-    `n` is its sequence number. Entries before number `first` have been compacted.
+    `n` is its sequence number. Entries before number `first` have been compacted. `columns`
+    lists the local columns that the task reads, in its first entry of each quarter of an hour and
+    after each change. Releases up to 0.16.0 did not record it.
     """
 
     n: int
@@ -110,6 +112,7 @@ class SentLine(ResponseModel, frozen=True):
     epoch: int
     bytes: int
     digest: str
+    columns: list[str] | UnsetType = UNSET
     is_result: bool | UnsetType = UNSET
     is_own: bool | UnsetType = UNSET
     is_masked: bool | UnsetType = UNSET

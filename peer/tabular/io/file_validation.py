@@ -163,11 +163,10 @@ def choose_encoding(
         question = _ask_about_encoding(path.name, cells, encoding)
         if question is not None:
             return encoding, (), question
-    note = (
-        f"{path.name} is not UTF-8; it was read as {encoding}, which gives {quote_cells(cells, encoding)}. "
-        "If that is garbled, add #encoding=NAME to the file's name, as in #encoding=cp1252."
-    )
-    return encoding, (UserMessage(note, cause=LEGACY_ENCODING),), None
+    statement = f"{path.name} is not UTF-8; it was read as {encoding}, which gives {quote_cells(cells, encoding)}."
+    hint = "If that is garbled, add #encoding=NAME to the file's name, as in #encoding=cp1252."
+    plain = f"{statement} If that is garbled, change the encoding under My data."
+    return encoding, (UserMessage(f"{statement} {hint}", plain, cause=LEGACY_ENCODING),), None
 
 
 def _select_guess(source: Source, cells: tuple[bytes, ...]) -> str:

@@ -182,7 +182,8 @@ class MappedTable:
         for name, (given, wanted) in self.conversions.items():
             notes.append(f"{name} was converted from {given.name} to {wanted.name}.")
         for name in filter(self.is_absent, self.request.names):
-            notes.append(f"{name} is declared missing in every row.")
+            plain = f"Nothing is read for {name}."
+            notes.append(UserMessage(f"{name} is declared missing in every row.", plain))
         return notes
 
     def _describe_durations(self, column: RequestedColumn) -> list[str]:

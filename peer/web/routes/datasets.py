@@ -216,6 +216,9 @@ class Report(ResponseModel, frozen=True):
     """Further columns for `card` with so many categories that only boosted trees use them."""
     class_choices: list[ClassChoice] | UnsetType = UNSET
     """The target's labels in the order of a card. `card` omits the rare ones."""
+    sheet: str | UnsetType = UNSET
+    sheets: list[str] | UnsetType = UNSET
+    """The sheets of a workbook that has several. `sheet` is the one that was read."""
 
 
 class OwnData(ResponseModel, frozen=True):

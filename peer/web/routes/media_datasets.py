@@ -179,7 +179,7 @@ class MediaDatasetEndpoints:
             return Preparation("downloading", name)
         if located is None:
             size = format_bytes(await fetch_size(name, medium))
-            notice = f"The encoder {name} ({size}) has to be downloaded from the Hugging Face Hub."
+            notice = f"A helper model that turns examples into numbers ({name}, {size}) has to be downloaded from the Hugging Face Hub."
             return Preparation("needs-download", name, notes=[notice])
 
         settings = MediaSettings(

@@ -94,7 +94,9 @@ class DayTold(ResponseModel, frozen=True):
 
     `peer` is the recipient's name, or "everybody" with a null `id`. `own_sums` counts transfers of
     this device's statistics before they were averaged with any others. `contents` describes what
-    was sent, for as long as the log keeps single entries.
+    was sent, for as long as the log keeps single entries. `columns` are the local columns that the
+    task read on that day, or null if they were not recorded. `first_time` and `last_time` are the
+    device's times of the first and the last message, as in "09:30".
     """
 
     day: int
@@ -106,6 +108,9 @@ class DayTold(ResponseModel, frozen=True):
     own_sums: int
     contents: list[str]
     has_row_scores: bool
+    columns: list[str] | None
+    first_time: str
+    last_time: str
 
 
 class DaysTold(ResponseModel, frozen=True):
@@ -184,10 +189,11 @@ class SharingEndpoints:
                 name=task["name"],
                 about=task["about"],
                 author_name=task["author_name"],
-                at=declined.tasks[task["original_id"]],
+                at=declined.tasks[entry],
             )
             for task in self._daemon.tasks()
-            if task["original_id"] in declined.tasks and task["decision"] == OwnerDecision.OFFERED
+            if task["decision"] == OwnerDecision.OFFERED
+            and (entry := declined.find_entry(task["original_id"]))
         ]
         devices = [
             Refused(id=peer, name=names.get(peer) or about["name"], at=about["at"])

@@ -248,7 +248,7 @@ class StandingGrantApi:
         if terms.until is None:
             last_day = None
         else:
-            last_day = time.strftime("%Y-%m-%d", time.localtime(terms.until - 1))
+            last_day = time.strftime("%d %B %Y", time.localtime(terms.until - 1)).lstrip("0")
         budget = self._daemon.datasets.require(terms.dataset).budget
         cap = self._daemon.node.budgets.get_cap(budget)
         form = build_standing_form(terms, last_day, cap, moved)

@@ -135,4 +135,4 @@ def test_static_files_are_complete_and_small():
         "/js/main.js",
         "/js/views/home.js",
     } <= found.keys()
-    assert sum(len(content) for path, (_, content) in found.items() if path != "/") < 570_000
+    assert sum(len(content) for path, (_, content) in found.items() if path != "/") < 600_000

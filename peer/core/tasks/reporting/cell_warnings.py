@@ -94,6 +94,7 @@ def describe_questions(participation: Participation) -> TaskStatus:
             if_yes=question.commands[0],
             if_no=question.commands[1],
             has_waiting_rows=get_cause(note) == WAITING_ROWS,
+            doubt=question,
         )
         for note in opened.notes
         if get_cause(note) in (DOUBTFUL_READING, WAITING_ROWS)

@@ -47,6 +47,8 @@ class ConvertedText:
     """The delimiter, unless it has to be detected."""
     has_schema: bool = False
     """True if the first line is known to hold the column names and all other lines hold data."""
+    sheets: tuple[str, ...] = ()
+    """The names of a workbook's visible sheets, and of the one that was read."""
 
 
 def check_text_size(name: str, size_bytes: int) -> None:

@@ -158,12 +158,12 @@ def _select_sheet(book: CalamineWorkbook, path: Path, name: str | None) -> Conve
                 statement = f"The sheet {wanted} of {path.name} was read"
                 text_for_terminal = f"{statement}; --sheet NAME reads another: {others}."
                 notes = (UserMessage(text_for_terminal, f"{statement}. It also has: {others}."),)
-            return ConvertedText(
-                text, wanted, (*notes, UNKNOWN_FORMATS) if percents is None else notes, "\t"
-            )
+            if percents is None:
+                notes = (*notes, UNKNOWN_FORMATS)
+            return ConvertedText(text, wanted, notes, "\t", sheets=tuple(names))
         if one_column is None and sheet.width == 1 and sheet.height > 1:
             # It may hold the rows for a model with one feature.
-            one_column = ConvertedText(text, wanted, (), "\t")
+            one_column = ConvertedText(text, wanted, (), "\t", sheets=tuple(names))
     if one_column is not None:
         return one_column
     raise DataError(

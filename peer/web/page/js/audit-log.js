@@ -45,13 +45,13 @@ function renderEntries() {
 				{ class: "log" },
 				some.map((d) => renderDay(all, d)),
 			);
-	const toRow = (x) => [formatDay(x.day), x.peer, x.task, formatNumber(x.exchanges), formatBytes(x.bytes), formatNumber(x.own_sums)];
+	const toRow = (x) => [formatDay(x.day), x.peer, x.task, x.first_time, x.last_time, formatNumber(x.exchanges), formatBytes(x.bytes), formatNumber(x.own_sums)];
 	const showAll = days.length === DEFAULT_DAYS && h("div", { class: "acts" }, actionButton("Show all days", "All days are shown.", loadOlder, { class: "quiet" }));
 	return [
 		h("p", { class: "big" }, `${formatBytes(sum(all, "bytes"))} in ${pluralize(days.length, "day")}.`),
-		h("p", { class: "soft" }, `Days follow the device’s clock (${nameDeviceZone()}).`),
+		h("p", { class: "soft" }, `Days and times follow the device’s clock (${nameDeviceZone()}).`),
 		renderRowScores(all),
-		withTableToggle("What left this device", renderChart(sent), ["Day", "To", "For", "Times", "Size", "Your own sums, unmixed"], all.map(toRow).reverse()),
+		withTableToggle("What left this device", renderChart(sent), ["Day", "To", "For", "First", "Last", "Times", "Size", "Your own sums, unmixed"], all.map(toRow).reverse()),
 		h(
 			"p",
 			{ class: "key dots" },
@@ -113,6 +113,19 @@ function describeContents(start, entries) {
 	return contents.length > 0 && h("span", { class: "soft" }, `${start}: ${contents.join("; ")}. `);
 }
 
+function describeTimes(entries) {
+	const first = entries.map((x) => x.first_time).sort()[0];
+	const last = entries.map((x) => x.last_time).sort().at(-1);
+	return first === last ? `At ${first}. ` : `From ${first} to ${last}. `;
+}
+
+/** Name the columns that a task read on one day. Notices and a user's own script read none that Chinwag knows. */
+function describeColumns(entries) {
+	if (entries.some((x) => x.columns === null)) return h("span", { class: "read-columns" }, "Columns read: not recorded. ");
+	const columns = [...new Set(entries.flatMap((x) => x.columns))];
+	return columns.length > 0 && h("span", { class: "read-columns" }, "Columns read: ", h("b", {}, columns.join(", ")), ". ");
+}
+
 function renderDay(sent, d) {
 	const entries = sent.filter((x) => x.day === d);
 	return h(
@@ -134,7 +147,9 @@ function renderDay(sent, d) {
 					`${task}: `,
 					names.map((name, k) => [k ? ", " : "", h("b", {}, formatBytes(sum(of(name), "bytes"))), ` to ${name}`]),
 					to.length > 0 && ". ",
+					describeTimes(taskEntries),
 					describeContents("These held", to),
+					describeColumns(taskEntries),
 					describeContents(
 						"Every member received",
 						taskEntries.filter((x) => !x.id),

@@ -12,7 +12,7 @@ const EXPLANATION =
 let lastInputId = 0; // Several offers may show the same budget.
 
 export const renderBudgets = (budgets) =>
-	budgets.length > 0 && renderSection("Privacy budgets", h("p", { class: "soft" }, EXPLANATION), budgets.map(renderBudget));
+	budgets.length > 0 && renderSection("Privacy budgets", h("p", { class: "soft" }, "Each answer or model with noise uses some of a dataset’s budget. When none is left, such work waits."), budgets.map(renderBudget));
 
 /** Render the expected error of a differentially private task and the budget that would pay for it. */
 export const renderForecast = ({ errors, budget, shortfall }) =>
@@ -28,6 +28,7 @@ export const renderForecast = ({ errors, budget, shortfall }) =>
 
 function renderBudget({ dataset, label, cap, spent, left, has_exact_release, charges }) {
 	const input = h("input", { id: `cap-${++lastInputId}`, type: "number", min: 0, step: "any", value: cap, required: true });
+	const costs = charges.map(({ name, epsilon }) => `${name}: ε ${epsilon.toFixed(2)}`).join(" · ");
 	const save = () => {
 		checkFields(input);
 		return post("/budgets", { dataset, label, cap: input.valueAsNumber });
@@ -35,10 +36,9 @@ function renderBudget({ dataset, label, cap, spent, left, has_exact_release, cha
 	return h(
 		"div",
 		{ class: "stack" },
-		h("p", {}, h("strong", {}, label || dataset), `: ε ${spent.toFixed(2)} of ${cap} spent, enough left for ε ${left.toFixed(2)}.`),
+		h("p", {}, h("strong", {}, label || dataset), `: ${left.toFixed(2)} left.`),
 		h("meter", { max: cap, value: spent, "aria-label": `Spent budget of ${label || dataset}` }),
-		charges.length > 0 && h("p", { class: "soft" }, charges.map(({ name, epsilon }) => `${name}: ε ${epsilon.toFixed(2)}`).join(" · ")),
 		has_exact_release && h("p", { class: spent > 0 ? "trouble" : "soft" }, "This dataset is also used without noise, which the budget does not cover."),
-		h("details", {}, h("summary", {}, "Change the cap"), renderField("Total epsilon", input), actionButton("Save the cap", "Saved.", save)),
+		h("details", {}, h("summary", {}, "Change the cap"), h("p", {}, `ε ${spent.toFixed(2)} of ${cap} spent. ${costs}`), h("p", { class: "soft" }, EXPLANATION), renderField("Total epsilon", input), actionButton("Save the cap", "Saved.", save)),
 	);
 }

@@ -86,7 +86,7 @@ export const createSelect = (id, options, selected, onchange) =>
 
 /** The models that a device can serve, as options of a drop-down list. */
 export const VARIANTS = [
-	["auto", "Auto (recommended)"],
+	["auto", "Adapted to this device (auto, recommended)"],
 	["best", "The best of the three below"],
 	["shared", "The shared model"],
 	["personalized", "The shared model, personalized"],
@@ -98,8 +98,19 @@ export const DEFAULT_AND_VARIANTS = [["", "The default"], ...VARIANTS];
 
 /** The update policies, each labelled with the totals that it shows the others. None of them hides a rare row. */
 export const UPDATE_POLICIES = [
-	["batched", "Totals over several devices (batched)"],
-	["per-site", "Each site’s totals (per-site)"],
-	["immediate", "Every change to a site’s rows (immediate)"],
+	["batched", "Only totals over several devices"],
+	["per-site", "Each device’s own totals"],
+	["immediate", "Every change to a device’s rows"],
 ];
 export const UPDATE_POLICY_LABEL = "What the others may work out";
+
+/** Create a box that is redrawn only when its key changes, so that updates do not disturb a form inside it. */
+export function createSlot() {
+	const box = h("div");
+	let shown;
+	box.show = (key, render) => {
+		if (shown !== JSON.stringify(key)) box.replaceChildren(...[render()].flat().filter(Boolean));
+		shown = JSON.stringify(key);
+	};
+	return box;
+}

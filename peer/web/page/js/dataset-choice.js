@@ -16,6 +16,12 @@ const findFeed = (dataset) => state.status?.feeds?.find((feed) => feed.dataset =
 /** Return false for the vectors of pictures, sounds or text, whose columns mean nothing on their own. */
 const canBeShown = (dataset) => dataset.is_default || findFeed(dataset)?.kind !== "media";
 
+/** Return a dataset's name. That of uploaded examples is a random id, so they are numbered instead. */
+export function nameDataset(dataset) {
+	const uploaded = state.datasets.filter(({ name }) => /^uploads-[0-9a-f]{8}$/.test(name));
+	return uploaded.includes(dataset) ? `Uploaded examples ${uploaded.indexOf(dataset) + 1}` : dataset.name;
+}
+
 /** Return the dataset that has most of the named columns. The default dataset wins a tie. */
 export function findBestDataset(columns) {
 	const hasColumn = (dataset, name) => dataset.columns.some((local) => local.toLowerCase() === name.toLowerCase());
@@ -68,14 +74,14 @@ export function renderDefaultDatasetChoice() {
 			errorBox.textContent = error.message;
 		}
 	};
-	const options = state.datasets.filter(canBeShown).map((dataset) => [dataset.id, dataset.name]);
+	const options = state.datasets.filter(canBeShown).map((dataset) => [dataset.id, nameDataset(dataset)]);
 	const select = createSelect("dataset", options, getDefaultDataset()?.id, onchange);
 	return h("div", {}, renderField("Dataset", select), errorBox);
 }
 
 /** Render the choice among `datasets`, and an upload. `onChange` receives the chosen dataset. */
 export function renderDatasetChoice(id, current, onChange, datasets = state.datasets, hasUpload = true) {
-	const options = datasets.map((dataset) => [dataset.id, dataset.name]);
+	const options = datasets.map((dataset) => [dataset.id, nameDataset(dataset)]);
 	const select = createSelect(`dataset-${id}`, options, current?.id, () => {
 		onChange(datasets.find((dataset) => dataset.id === select.value));
 		refresh();
@@ -91,20 +97,20 @@ function renderFeed(dataset) {
 	const age = feed.updated_at == null ? "No reading has arrived yet." : `Last updated ${formatMoment(feed.updated_at)}.`;
 	const problem = feed.error ? `Failing since ${formatMoment(feed.failing_since)}. ${feed.error} To repair it: ${feed.next}` : feed.warning;
 	const skipped = feed.skipped ? ` Skipped: ${feed.skipped.toLocaleString()}, most recently ${feed.skipped_example}.` : "";
-	return [h("p", { class: "soft" }, `Fed from ${feed.address}. ${age}${skipped}`), problem && h("p", { class: "trouble" }, problem)];
+	return [h("p", { class: "soft" }, `${nameDataset(dataset) === dataset.name ? `Fed from ${feed.address}. ` : ""}${age}${skipped}`), problem && h("p", { class: "trouble" }, problem)];
 }
 
 function renderDataset(dataset) {
 	const uses = dataset.used_by.map((use) => use.name);
-	const description = [`${dataset.label}.`, dataset.is_default && "Shown above.", uses.length > 0 && `Used by ${formatList(uses)}.`];
+	const description = [nameDataset(dataset) === dataset.name && `${dataset.label}.`, dataset.is_default && "Shown above.", uses.length > 0 && `Used by ${formatList(uses)}.`];
 	const name = (label) => [label, h("span", { class: "hidden" }, ` ${dataset.name}`)];
 	const button = (label, verb) => actionButton(name(label), "Done.", () => post(`/datasets/${dataset.id}/${verb}`), PLAIN);
-	const question = `This deletes the rows of ${dataset.name} that Chinwag has stored. They may exist nowhere else.`;
+	const question = `This deletes the rows of ${nameDataset(dataset)} that Chinwag has stored. They may exist nowhere else.`;
 	const remove = dataset.is_copy || dataset.is_fed || dataset.is_frame ? confirmedButton(name("Remove"), question, "Done.", () => post(`/datasets/${dataset.id}/remove`), PLAIN) : button("Remove", "remove");
 	return h(
 		"li",
 		{},
-		h("div", {}, h("h3", {}, dataset.name), h("p", { class: "soft" }, description.filter(Boolean).join(" ")), renderFeed(dataset)),
+		h("div", {}, h("h3", {}, nameDataset(dataset)), h("p", { class: "soft" }, description.filter(Boolean).join(" ")), renderFeed(dataset)),
 		h("div", { class: "acts" }, !dataset.is_default && canBeShown(dataset) && button("Show", "select"), !uses.length && remove),
 	);
 }

@@ -155,15 +155,15 @@ export function renderForecastReport(report) {
 			renderAccuracy(single),
 			renderForecastWarnings(single, findDatasetOf(report.id)),
 			summary.doubt && renderKindChoice(report),
-			withTableToggle("Forecast", renderChart(report), ["Time", ...Object.values(columns)], listRows),
+			withTableToggle("Forecast", h("div", {}, h("p", { class: "key" }, title), renderChart(report)), ["Time", ...Object.values(columns)], listRows),
 			h("p", { class: "soft" }, guide),
 		),
 		renderMixtureOffer(report),
 		renderUnusual(summary),
 		renderSection(
 			"Details",
-			(!summary.doubt || report.notes.length > 0) && renderKeptFold("How the log is read", !summary.doubt && renderKindChoice(report), renderParagraphs(report.notes, "soft")),
-			renderKeptFold("The method and its errors", h("p", {}, summary.explanation), renderErrors(summary)),
+			(!summary.doubt || report.notes.length > 0) && renderFold("How the log is read", !summary.doubt && renderKindChoice(report), renderParagraphs(report.notes, "soft")),
+			renderFold("The method and its errors", h("p", {}, summary.explanation), renderErrors(summary)),
 		),
 	];
 }
@@ -173,15 +173,6 @@ function formatStep(seconds) {
 	if (seconds === HOUR_S) return "hour";
 	if (seconds === 60) return "minute";
 	return seconds % HOUR_S ? `${seconds / 60} minutes` : `${seconds / HOUR_S} hours`;
-}
-
-const openFolds = new Set(); // A new reading redraws the report, which must not close them.
-
-function renderKeptFold(title, ...parts) {
-	const fold = renderFold(title, ...parts);
-	fold.open = openFolds.has(title);
-	fold.firstChild.addEventListener("click", () => (fold.open ? openFolds.delete(title) : openFolds.add(title)));
-	return fold;
 }
 
 /** Render the setting of what a series measures on this device. */

@@ -64,11 +64,11 @@ async function prepare(request, report, question, progress) {
 			if (!(await ask(question, step.notes[0], "Download it"))) return null;
 			request.download = step.encoder;
 		} else if (step.state === "downloading") {
-			report(`Downloading the encoder: ${formatBytes(step.done)} so far`, step.done, step.total);
+			report(`Downloading the helper model: ${formatBytes(step.done)} so far`, step.done, step.total);
 		} else if (step.total) {
 			nExamples = Math.max(nExamples, step.total);
 			const done = nExamples - step.total + step.done;
-			report(`Encoding: ${formatNumber(done)} of ${formatNumber(nExamples)}`, done, nExamples);
+			report(`Reading the examples: ${formatNumber(done)} of ${formatNumber(nExamples)}`, done, nExamples);
 		}
 	}
 }

@@ -3,7 +3,7 @@
 import { buildUrl, get, post } from "./api.js";
 import { renderWaitingClasses } from "./class-coverage.js";
 import { createClassList } from "./class-list.js";
-import { renderSection } from "./controls.js";
+import { renderCheckbox, renderSection, splitLines } from "./controls.js";
 import { h, announce } from "./dom.js";
 import { renderModelDownload } from "./downloads.js";
 import { formatAmount, formatList, formatNumber, pluralize } from "./format.js";
@@ -78,6 +78,7 @@ function createView(firstTask) {
 		use = task.serving?.use;
 		const current = JSON.stringify([task.id, task.serving, task.rows, task.test_rows, task.rows_total, task.classes]);
 		if (current === basis || task.rows == null) return;
+		if (basis !== null && medium === "text") question.renew();
 		basis = current;
 		download.replaceChildren(renderModelDownload(task));
 		if (canTeach()) classes.load().catch(showError(classes.element));
@@ -96,14 +97,15 @@ function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught
 	const noun = NOUNS[medium];
 	const title = h("span", { class: "asked" }, getCard().about || getCard().name);
 	const answer = h("div", { class: "answer" });
-	const previews = h("ul", { class: "mistakes image chosen" });
+	const previews = h("ul", { class: `mistakes ${medium === "text" ? "text" : "image"} chosen` });
 	const count = h("p", { role: "status" });
-	const teaching = h("div");
+	const teaching = h("div", { oninput: () => (isTeaching = true), onclick: () => (isTeaching = true) });
 	const problems = h("div", { class: "trouble", role: "alert" });
 	const show = (heading, ...parts) => answer.replaceChildren(h("h1", {}, title, heading), ...parts.filter(Boolean));
 	let items = [];
 	let typedName = "";
 	let nRequests = 0;
+	let isTeaching = false;
 	async function askModel(item) {
 		item.file = await makeReadable(item.file, medium);
 		checkSizes([item.file]);
@@ -111,6 +113,7 @@ function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught
 	}
 	async function predict() {
 		const request = ++nRequests;
+		isTeaching = false;
 		// A further shot keeps the name that the owner has typed.
 		typedName = items.length ? (teaching.querySelector("input")?.value ?? typedName) : "";
 		teaching.replaceChildren();
@@ -139,12 +142,17 @@ function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught
 	function choose(chosen) {
 		problems.replaceChildren(chosen.length > MAX_FILES ? h("p", {}, `Only the first ${MAX_FILES} of ${formatNumber(chosen.length)} files are shown.`) : "");
 		items = chosen.slice(0, MAX_FILES);
-		const listed = medium === "text" ? [] : items;
-		const remove = (item) => choose(items.filter((each) => each !== item));
+		const listed = medium === "text" && items.length < 2 ? [] : items;
+		const remove = (item) => keep(items.filter((each) => each !== item));
 		previews.replaceChildren(...listed.map((item) => renderChosen(item, medium, items.length > 1, remove)));
 		previews.hidden = count.hidden = !listed.length;
-		count.replaceChildren(`${pluralize(items.length, noun)} so far. `, renderButton("Start again", () => choose([]), "quiet"));
+		count.replaceChildren(`${pluralize(items.length, noun)} so far. `, renderButton("Start again", () => keep([]), "quiet"));
 		predict();
+	}
+	/** Reduce the examples to these, also in the text box. */
+	function keep(kept) {
+		input.setTexts?.(kept.map(({ file }) => file));
+		choose(kept);
 	}
 	const createItem = (file) => ({ file, isChosen: true, caption: h("span") });
 	// A camera or a microphone gives one file at a time, so new files join the earlier ones.
@@ -154,13 +162,20 @@ function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught
 	const dropTaught = () => {
 		typedName = "";
 		teaching.replaceChildren();
-		replace(items.filter(({ label }) => !label).map(({ file }) => file));
+		keep(items.filter(({ label }) => !label).map(({ file }) => createItem(file)));
+	};
+	// A newer model answers at once, unless the owner is teaching.
+	const renew = () => items.length > 0 && !isTeaching && repeat();
+	const onTyped = () => {
+		nRequests++;
+		teaching.replaceChildren();
+		show("One moment …");
 	};
 	choose([]);
 	const note = `A ${noun} is kept only if you teach it, and is never sent to the others.`;
-	const input = medium === "text" ? renderTextInput(note, replace) : renderFileChoice("file", medium, note, add);
+	const input = medium === "text" ? renderTextInput(note, replace, onTyped) : renderFileChoice("file", medium, note, add);
 	const parts = h("div", { class: "example-input stack" }, nextStep, input, count, problems, teaching, previews);
-	return { element: h("div", { class: "ask-model" }, answer, parts), repeat, dropTaught };
+	return { element: h("div", { class: "ask-model" }, answer, parts), repeat, renew, dropTaught };
 }
 
 function describeTaught(items, noun) {
@@ -168,22 +183,34 @@ function describeTaught(items, noun) {
 	return `Saved ${pluralize(labels.length, noun)} as ${formatList([...new Set(labels)])}.`;
 }
 
-function renderTextInput(note, choose) {
+const typedTexts = new WeakMap(); // The text of each file that was made from the text box.
+
+/** Render the text box. Its method `setTexts` shows the texts of the given files instead. */
+function renderTextInput(note, choose, onTyped) {
 	let timer;
-	const submit = () => choose(area.value.trim() ? [new File([area.value.trim()], "The text")] : []);
+	const createFile = (text, index) => {
+		const file = new File([text], isPerLine.checked ? `Text ${index + 1}` : "The text");
+		typedTexts.set(file, text);
+		return file;
+	};
+	const submit = () => choose((isPerLine.checked ? splitLines(area.value) : [area.value.trim()]).filter(Boolean).map(createFile));
 	const oninput = () => {
+		onTyped();
 		clearTimeout(timer);
 		timer = setTimeout(submit, TYPING_PAUSE_MS);
 	};
 	const area = h("textarea", { id: "example-text", rows: 5, oninput });
-	return h("div", {}, h("label", { for: "example-text" }, "Type or paste a text"), area, h("p", { class: "soft" }, note));
+	const isPerLine = h("input", { type: "checkbox", oninput });
+	const element = h("div", {}, h("label", { for: area.id }, "Type or paste a text"), area, renderCheckbox(isPerLine, "Several texts, one per line"), h("p", { class: "soft" }, note));
+	element.setTexts = (files) => (area.value = files.map((file) => typedTexts.get(file)).join("\n"));
+	return element;
 }
 
 /** Render a chosen file. One of several also has its answer, and a box that includes it in teaching. */
 function renderChosen(item, medium, isOneOfSeveral, onRemove) {
 	const box = h("input", { type: "checkbox", checked: item.isChosen, onchange: () => (item.isChosen = box.checked) });
 	const remove = h("button", { type: "button", class: "quiet", "aria-label": `Remove ${item.file.name}`, onclick: () => onRemove(item) }, "Remove");
-	const element = h("li", {}, isOneOfSeveral && h("label", { class: "option" }, box, item.caption), h("p", { class: "soft" }, item.file.name), remove);
+	const element = h("li", {}, isOneOfSeveral && h("label", { class: "option" }, box, item.caption), h("p", { class: "soft" }, typedTexts.get(item.file) ?? item.file.name), remove);
 	if (medium === "image") item.preview ??= drawPreview(item.file);
 	item.preview?.then((canvas) => canvas && element.prepend(canvas));
 	return element;
@@ -227,7 +254,7 @@ function renderReview(taskId, { medium, test_rows: nTested, wrong: nWrong, mista
 		nTested > 0 &&
 			renderSection(
 				"Mistakes on this device",
-				h("p", {}, `The model gets ${nWrong || "none"} of ${pluralize(nTested, `held-out ${noun}`)} wrong.${shown}`),
+				h("p", {}, `The model gets ${nWrong || "none"} of ${pluralize(nTested, `test ${noun}`)} wrong, which it has not learned from.${shown}`),
 				mistakes.length > 0 && h("ul", { class: `mistakes ${medium}` }, mistakes.map((mistake) => renderMistake(taskId, medium, mistake))),
 			),
 	];

@@ -27,6 +27,7 @@ function patchNode(existing, child) {
 	if (isOther || child.nodeName === "BUTTON" || child.querySelector?.("button")) replaceKeepingFocus(existing, child);
 	else if (child.nodeType === Node.TEXT_NODE) existing.data = child.data;
 	else {
+		if (existing.open) child.open = true; // The owner has opened this fold.
 		for (const { name } of [...existing.attributes]) if (!child.hasAttribute(name)) existing.removeAttribute(name);
 		for (const { name, value } of child.attributes) {
 			if (name === "style")

@@ -29,9 +29,27 @@ export function renderTableAnswers(id, doubt, onsaved) {
 	return h("div", { class: "stack" }, renderField(doubt.question, select), h("div", {}, button), outcome);
 }
 
+/** Create the field for a column that may be in another unit. The answer no needs the name of that unit, and a factor. */
+function createUnitField(id, doubt, key, onchange) {
+	const unit = createInput(`${id}-unit`, { placeholder: "kPa" });
+	const factor = createInput(`${id}-factor`, { type: "number", step: "any", min: 0 });
+	const conversion = h("div", { class: "stack", hidden: true, onchange }, renderField("Your unit", unit), renderField("To get the others’ unit, multiply by", factor));
+	const select = createSelect(id, ANSWERS, "", () => {
+		conversion.hidden = select.value !== "if_no";
+		onchange?.();
+	});
+	const read = () => {
+		if (select.value !== "if_no") return doubt[select.value];
+		return unit.value.trim() && factor.valueAsNumber > 0 ? { [key]: `${unit.value.trim()}*${factor.valueAsNumber}` } : {};
+	};
+	return { field: h("div", { class: "stack" }, renderField(doubt.question, select), conversion), read };
+}
+
 /** Create the field that answers a doubt, and a function that returns its answer as mapping entries. */
 function createAnswerField(id, doubt, onchange) {
 	if (doubt.source) return { field: renderTableAnswers(id, doubt, onchange), read: () => ({}) };
+	const unitKey = Object.keys(doubt.if_no).find((key) => key.endsWith(": unit") && doubt.if_no[key].endsWith("*FACTOR"));
+	if (unitKey) return createUnitField(id, doubt, unitKey, onchange);
 	if (!doubt.year) {
 		const select = createSelect(id, ANSWERS, getLikelyAnswer(doubt), onchange);
 		return { field: renderField(doubt.question, select), read: () => doubt[select.value] };

@@ -1,7 +1,7 @@
 // The card on which an owner reads and answers a request of any kind. The daemon supplies its text as a short form.
 
 import { actionButton } from "./action-button.js";
-import { renderFold, renderParagraphs } from "./controls.js";
+import { renderFold } from "./controls.js";
 import { h } from "./dom.js";
 import { state } from "./state.js";
 
@@ -33,15 +33,18 @@ function describeReading(form, dataset) {
 	return [dataset ? `From your dataset ${dataset}: ` : "From your dataset: ", ...targets.flat(), `${columns.join(", ")}.`];
 }
 
-const openDetails = new Set(); // The requests whose details are open. A card is redrawn while its owner reads, for example when its rows arrive.
+const HEADING_OF_REQUEST = "About the request";
 
-function renderDetails(form, ...moreDetails) {
-	const key = `${form.kind} ${form.name}`;
-	const details = renderFold("Details", renderParagraphs(form.details), ...moreDetails);
-	details.open = openDetails.has(key);
-	// The toggle event is dispatched later, possibly after the card has been replaced.
-	details.firstChild.addEventListener("click", () => (details.open ? openDetails.delete(key) : openDetails.add(key)));
-	return details;
+/** Render every disclosure under its heading. `moreDetails` stand under the last one, about the request itself. */
+function renderDetails({ details, headings }, ...moreDetails) {
+	const getHeading = (index) => headings[index] ?? "The terms";
+	const renderPart = (heading) => {
+		const items = details.filter((_, index) => getHeading(index) === heading).map((text) => h("li", {}, text));
+		const more = heading === HEADING_OF_REQUEST ? moreDetails.flat().filter(Boolean) : [];
+		return items.length + more.length > 0 && h("div", { class: "detail" }, h("p", {}, h("strong", {}, heading)), items.length > 0 && h("ul", {}, items), more);
+	};
+	const order = new Set(details.map((_, index) => getHeading(index)).filter((heading) => heading !== HEADING_OF_REQUEST));
+	return renderFold("Details", [...order, HEADING_OF_REQUEST].map(renderPart));
 }
 
 /** Render the answers of a short form, followed by its details. `moreDetails` are further elements for those. */

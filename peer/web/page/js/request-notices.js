@@ -38,7 +38,7 @@ export function renderRequestNotices() {
 		...getOffers().map(renderOfferNotice),
 		...getApprovals().map((approval) => renderRequestNotice(approval.per_site_form ?? approval.form)),
 		...getVerticalRequests().map((task) => renderRequestNotice(task.state === "offered" ? task.form : task.request_form)),
-		...getStudyRequests().map((study) => renderRequestNotice(study.held_forms[0] ?? study.form, study.analyst, `#/studies/${study.id}`)),
+		...getStudyRequests().filter((study) => !study.held.length).map((study) => renderRequestNotice(study.form, study.analyst, `#/studies/${study.id}`)),
 		state.status.joining && renderJoiningNotice(state.status.joining),
 		...state.pending.map((guest) => renderNotice(`${guest.name} wants to join. `, "Do both screens show the same words?", "#/devices", "Compare")),
 		...state.standing.flatMap(renderAcceptanceNotices),

@@ -3,6 +3,7 @@
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
 import { checkFields, createCheckbox, createSelect, readEndOfDay, renderCheckbox, renderField, renderFold, renderSection, toDateValue, UPDATE_POLICIES, DEFAULT_AND_VARIANTS } from "./controls.js";
+import { nameDataset } from "./dataset-choice.js";
 import { h } from "./dom.js";
 import { formatList } from "./format.js";
 import { renderAnswerButtons, renderRequestCard, renderShortForm } from "./request-card.js";
@@ -10,7 +11,7 @@ import { nameDevice } from "./sharing-record.js";
 import { state } from "./state.js";
 
 const PLAIN = { class: "button plain" };
-const TREES_LABEL = "Boosted trees and k-means, which often reveal single rows";
+const TREES_LABEL = "Models that often reveal single rows (boosted trees, k-means)";
 const USE_LABEL = "Model that this device answers with";
 const POLICIES = [...UPDATE_POLICIES, ["", "Only results with noise"]];
 
@@ -18,7 +19,13 @@ let offer = null; // The card that follows a first acceptance, until the owner a
 let form = null; // An open form is kept so that input survives re-rendering.
 
 const preview = (body) => post("/standing-grants", { ...body, dry_run: true });
-const renderTerms = (draft) => renderShortForm(draft.form, draft.terms.dataset_name);
+
+/** Render the terms without the withheld columns, which no standing consent covers. */
+function renderTerms({ form, terms }) {
+	const withheld = state.datasets.flatMap((dataset) => dataset.withheld);
+	return renderShortForm({ ...form, columns: form.columns.filter((name) => !withheld.includes(name)) }, terms.dataset_name);
+}
+
 const renderUncovered = ({ kind, name, why }) =>
 	h("p", { class: "trouble" }, `The ${kind} ${name} goes on beyond these limits, because ${why}. You can leave it under the earlier consent in this list.`);
 
@@ -40,9 +47,8 @@ export async function offerStandingConsent(id, author) {
 	offer = renderRequestCard(
 		h("h2", {}, `Accept similar requests from ${author} without asking?`),
 		terms,
-		draft.terms.updates && !draft.terms.trees && renderCheckbox(trees, `Also accept: ${TREES_LABEL.toLowerCase()}`),
-		renderField(USE_LABEL, use),
-		renderAnswerButtons(accept, close),
+		renderFold("More options", draft.terms.updates && !draft.terms.trees && renderCheckbox(trees, `Also accept: ${TREES_LABEL.toLowerCase()}`), renderField(USE_LABEL, use)),
+		h("div", { class: "acts" }, actionButton("Give standing consent", "Saved.", accept, PLAIN), actionButton("Keep asking me", "Every request will ask you.", close, PLAIN)),
 	);
 }
 
@@ -107,7 +113,7 @@ function renderGrant(grant) {
 
 function renderForm(peers) {
 	const device = createSelect("standing-device", peers.map((peer) => [peer.id, peer.name]));
-	const dataset = createSelect("standing-dataset", state.datasets.map(({ id, name }) => [id, name]), undefined, showColumns);
+	const dataset = createSelect("standing-dataset", state.datasets.map((each) => [each.id, nameDataset(each)]), undefined, showColumns);
 	const columns = h("fieldset", { class: "ticks" });
 	const topics = createCheckbox();
 	const topicsField = h("div", {}, renderCheckbox(topics, "Also sensors that first report on this feed’s topics later"));
@@ -159,10 +165,9 @@ function renderForm(peers) {
 		columns,
 		topicsField,
 		renderField("The most that the others may work out", policy),
-		renderCheckbox(trees, TREES_LABEL),
 		renderCheckbox(exactAnswers, "Studies with exact answers, which can reveal single rows"),
 		renderCheckbox(exactTimes, "Exact event times in the survival curves of such studies"),
-		renderField("Requests with noise, up to this epsilon (optional)", epsilon),
+		renderFold("Further kinds of work", renderCheckbox(trees, TREES_LABEL), renderField("Requests with noise, up to this privacy loss (epsilon; lower is safer)", epsilon)),
 		renderField("Last day of the consent (by default in 90 days)", until),
 		renderCheckbox(hasNoEnd, "No end date"),
 		renderField(USE_LABEL, use),

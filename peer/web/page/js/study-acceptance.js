@@ -1,18 +1,17 @@
 // The form with which an owner contributes a dataset to a study. It compares the file's spelling of categories with the analyst's first.
 
 import { post } from "./api.js";
-import { ABSENT } from "./column-mapping.js";
+import { getColumnChoices } from "./column-choices.js";
 import { createCheckbox, createSelect, renderCheckbox, renderField, renderFold, renderParagraphs } from "./controls.js";
 import { findBestDataset, renderDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
-import { pluralize } from "./format.js";
+import { formatTime, pluralize } from "./format.js";
 import { createDoubtQuestions } from "./reading-doubts.js";
 import { renderAnswerButtons } from "./request-card.js";
 import { offerStandingConsent } from "./standing-consent.js";
-import { findDatasetOf, state } from "./state.js";
+import { findDatasetOf, findMappingOf, state } from "./state.js";
 import { getCellOverrides } from "./study-terms.js";
 import { createUnconfirmedUnit, createUnitQuestions, describeUnitQuestions } from "./unit-questions.js";
-import { getShared, renderShareChoices } from "./withheld-columns.js";
 
 /** Notes on the accepted file by study, which must outlive the form. */
 export const acceptanceNotes = new Map();
@@ -43,15 +42,15 @@ function readMapping(selects) {
  * `update(request)` reads the file and lists the values that differ. It resolves to true if a value or note was not shown before.
  * It rejects while a unit needs confirming, after adding that question to `units`. Units that only one side states go to `unconfirmed`,
  * and doubts about the reading to `doubts`.
- * `read` returns the owner's answers as mapping entries.
+ * `read` returns the owner's answers as mapping entries, and `onChecked` receives each result.
  */
-function createSpellingCheck(study, path, units, unconfirmed, doubts) {
+function createSpellingCheck(study, path, units, unconfirmed, doubts, onChecked) {
 	const element = h("div", { class: "stack" });
 	let selects = new Map();
 	let shownNotes = [];
 	let latest = 0;
 
-	function show({ unmatched, notes, rows, withheld }) {
+	function show({ unmatched, notes, rows }) {
 		const earlier = selects;
 		selects = new Map();
 		const fields = unmatched.map(({ column, value, rows: count, choices }, index) => {
@@ -60,7 +59,7 @@ function createSpellingCheck(study, path, units, unconfirmed, doubts) {
 			selects.set(key, createSelect(`spelling-${index}`, options, earlier.get(key)?.value));
 			return renderField(`${column} “${value}” (${pluralize(count, "row")}) is`, selects.get(key));
 		});
-		element.replaceChildren(h("p", { class: "soft" }, `${pluralize(rows, "row")} would be used.`), ...renderParagraphs(notes, "soft"), ...renderShareChoices(study.id, withheld));
+		element.replaceChildren(h("p", { class: "soft" }, `${pluralize(rows, "row")} would be used.`), ...renderParagraphs(notes, "soft"));
 		if (fields.length > 0) {
 			const advice = `Your file has values that ${study.analyst} does not use. If they are other spellings, say what they mean.`;
 			element.append(h("p", { class: "trouble" }, advice), ...fields);
@@ -72,8 +71,9 @@ function createSpellingCheck(study, path, units, unconfirmed, doubts) {
 
 	async function update(request) {
 		const number = ++latest;
-		const result = await post(`${path}/check`, { ...request, share: getShared(study.id) });
+		const result = await post(`${path}/check`, request);
 		if (number !== latest) return false;
+		onChecked(result);
 		const hasNewUnits = unconfirmed.show(result.unconfirmed_units);
 		const hasNewDoubts = doubts.show(result.doubts);
 		if (!result.units) return show(result) || hasNewUnits || hasNewDoubts;
@@ -85,7 +85,8 @@ function createSpellingCheck(study, path, units, unconfirmed, doubts) {
 	return { element, update, showError, read: () => readMapping(selects) };
 }
 
-export function renderAcceptForm(study, path) {
+/** Render the form. `onColumns` receives the local name of each column whenever one changes. */
+export function renderAcceptForm(study, path, onColumns = () => {}) {
 	const isInvitation = study.decision === "offered" && !study.is_analyst;
 	const decline = isInvitation && (() => post(`${path}/leave`));
 	const dataset = getStudyDataset(study);
@@ -97,19 +98,31 @@ export function renderAcceptForm(study, path) {
 	const units = createUnitQuestions(`study-${study.id}`, checkFile);
 	const unconfirmed = createUnitQuestions(`study-${study.id}-unconfirmed`, changeUnit, createUnconfirmedUnit);
 	const doubts = createDoubtQuestions(`study-${study.id}`, checkFile);
-	const spellings = createSpellingCheck(study, path, units, unconfirmed, doubts);
-	const options = [["", "Choose a column"], ...dataset.columns.map((name) => [name, name]), [ABSENT, "not in my table"]];
-	const countMatches = (name) => dataset.columns.filter((local) => local.toLowerCase() === name.toLowerCase()).length;
-	const missing = study.form.columns.filter((name) => !dataset.columns.includes(name) && countMatches(name) !== 1);
-	const columns = new Map(missing.map((name, index) => [name, createSelect(`map-${index}`, options, dataset.map[name], changeColumn)]));
-	const listUnanswered = () => missing.filter((name) => !columns.get(name).value);
+	const spellings = createSpellingCheck(study, path, units, unconfirmed, doubts, showColumns);
+	const choices = getColumnChoices(study.id, study.form, dataset);
+	const columns = h("div");
+	let known = findDatasetOf(study.id) === dataset ? { map: findMappingOf(study.id), withheld: [] } : {};
+	let shownColumns;
+	choices.suggest({ ...dataset.map, ...known.map });
 
-	function readFileChoices() {
+	function showColumns(result = known) {
+		known = result;
+		const resolved = choices.resolve(known);
+		if (JSON.stringify(resolved) === shownColumns) return;
+		shownColumns = JSON.stringify(resolved);
+		const focused = columns.querySelector(":focus")?.id;
+		columns.replaceChildren(choices.render(known, changeColumn));
+		if (focused) document.getElementById(focused).focus({ preventScroll: true });
+		onColumns(resolved);
+	}
+	function readFileChoices(shown) {
+		const { map, share } = choices.read(shown);
 		const overrides = dataset.is_default && state.data ? getCellOverrides(study.columns) : {};
-		return { source: dataset.source, map: { ...overrides, ...readMapping(columns), ...unconfirmed.read(), ...units.read(), ...doubts.read() } };
+		return { source: dataset.source, share, map: { ...overrides, ...map, ...unconfirmed.read(), ...units.read(), ...doubts.read() } };
 	}
 
 	function changeColumn() {
+		showColumns();
 		unconfirmed.clear();
 		doubts.clear();
 		changeUnit();
@@ -121,29 +134,32 @@ export function renderAcceptForm(study, path) {
 	}
 
 	function checkFile() {
-		if (listUnanswered().length === 0) spellings.update(readFileChoices()).catch(spellings.showError);
+		if (Object.values(choices.resolve(known)).every(Boolean)) spellings.update(readFileChoices()).catch(spellings.showError);
 	}
 
 	async function accept() {
-		const [unanswered] = listUnanswered();
-		if (unanswered) throw new Error(`Choose your column for ${unanswered}, or “not in my table”.`);
-		const { source, map } = readFileChoices();
+		choices.check(choices.names, known);
+		const { source, map, share } = readFileChoices(known);
 		// The analyst's spellings can arrive after the invitation, and a note can say what accepting would approve.
-		if (await spellings.update({ source, map })) throw new Error("Read what was found in your file above, then accept again.");
-		const body = { source, map: { ...map, ...spellings.read() }, share: getShared(study.id), optional: optional.checked };
+		if (await spellings.update({ source, map, share })) throw new Error("Read what was found in your file above, then accept again.");
+		const body = { source, map: { ...map, ...spellings.read() }, share, optional: optional.checked };
 		if (review.checked !== study.is_reviewed) body.review = review.checked;
 		const { notes } = await post(`${path}/accept`, body);
 		acceptanceNotes.set(study.id, notes);
+		choices.chosen.clear();
+		if (study.source) acceptanceNotes.set(study.id, [`Your choices were saved at ${formatTime(Date.now() / 1000)}.`, ...notes]);
+		scrollTo(0, 0);
 		if (isInvitation) await offerStandingConsent(study.id, study.analyst);
 	}
 
+	showColumns();
 	checkFile();
 	const optionalChoice = [renderCheckbox(optional, "Let questions go on without this device"), h("p", {}, study.optional_warning)];
 	return h(
 		"div",
 		{ class: "stack" },
 		datasetChoice,
-		[...columns].map(([name, select]) => renderField(`Your column for ${name}`, select)),
+		columns,
 		unconfirmed.element,
 		units.element,
 		doubts.element,

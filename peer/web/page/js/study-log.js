@@ -26,7 +26,7 @@ export function renderAnswer({ number, text, display }, url) {
 		display.has_plot && h("img", { src: buildUrl(`${url}/plot`), alt: `Plot of ${text}. The table below holds its values.` }),
 		renderTable(display.table, text),
 		display.sections?.map(({ title, table }) => [h("h3", {}, title), renderTable(table, title)]),
-		display.statistics && h("p", {}, h("strong", {}, display.statistics)),
+		display.statistics_table.length > 0 && renderTable([["statistic", "value"], ...display.statistics_table], `Statistics of ${text}`),
 		h("p", { class: "soft small" }, display.footnotes.join(" ")),
 		url && h("p", { class: "acts" }, link("table", "csv", "Download CSV"), display.has_plot && link("plot", "svg", "Download the plot")),
 	);

@@ -33,7 +33,6 @@ export function renderMessages(task) {
 	const kinds = new Set(messages.map(({ doubt }) => doubt?.kind).filter(Boolean));
 	return [
 		faults.map(({ text }) => h("p", { class: "trouble" }, toSentence(text))),
-		task.questions && h("p", {}, h("a", { href: "#/data" }, "Answer under My data")),
 		renderVersionNotice(task, true),
 		[...kinds].map((kind) => renderDoubts(task, kind, messages.filter(({ doubt }) => doubt?.kind === kind))),
 	];

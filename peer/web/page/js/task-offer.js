@@ -3,7 +3,8 @@
 import { actionButton } from "./action-button.js";
 import { renderCustomOffer } from "./custom-models.js";
 import { accept, decline, get, post, preview } from "./api.js";
-import { ABSENT, needsMapping, renderMapping } from "./column-mapping.js";
+import { ABSENT, getColumnChoices } from "./column-choices.js";
+import { needsMapping, renderMapping } from "./column-mapping.js";
 import { renderForecast } from "./budgets.js";
 import { renderFold, renderLastingFold, renderParagraphs } from "./controls.js";
 import { findBestDataset, renderDatasetChoice } from "./dataset-choice.js";
@@ -15,8 +16,7 @@ import { getMedium } from "./media-files.js";
 import { getRequestRecipients } from "./recipients.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderTaskTitle, renderShortForm } from "./request-card.js";
 import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
-import { refresh, state } from "./state.js";
-import { getShared, omitColumns, renderShareChoices } from "./withheld-columns.js";
+import { refresh, state, updateState } from "./state.js";
 import { formatAgo, formatList, formatMoment, pluralize } from "./format.js";
 
 // Previews by task, or the whole prompt while it loads or columns are being mapped, so that re-rendering does not shift the page.
@@ -28,6 +28,8 @@ const exampleChoices = new Map(); // The forms for pictures, sounds and text by 
 
 const getDataset = (card) =>
 	state.datasets.find(({ id }) => id === chosenDatasets.get(card.original_id)) ?? findBestDataset([...card.form.targets, ...card.form.columns]);
+
+const getChoices = (card) => getDataset(card) && getColumnChoices(card.original_id, card.form, getDataset(card));
 
 /** Preselect the dataset that the last task of this name read. Another one may fit as well, but would disclose other rows. */
 async function selectFormerDataset(card) {
@@ -45,16 +47,19 @@ export function renderOffer(card) {
 		return h("p", { role: "status" }, "Looking at your rows …");
 	}
 	const sources = state.datasets.map(({ source }) => source),
-		key = JSON.stringify([card.id, getDataset(card)?.id, getDataset(card)?.withheld, getShared(card.original_id), sources, state.data?.rows, state.treeLimits, card.epsilon && state.budgets]),
+		key = JSON.stringify([card.id, getDataset(card)?.id, getDataset(card)?.withheld, [...(getChoices(card)?.chosen ?? [])], sources, state.data?.rows, state.treeLimits, card.epsilon && state.budgets]),
 		cached = previewCache.get(key);
 	if (cached instanceof Element) return cached;
 	const box = renderRequestCard();
-	const show = (result) =>
-		box.replaceChildren(
-			...renderOfferBody(card, result)
-				.flat(3)
-				.filter(Boolean),
-		);
+	const onChosen = () => {
+		previewCache.delete(key); // Its list now shows another choice.
+		updateState({});
+	};
+	const show = (result) => {
+		const focused = box.querySelector(":focus")?.id;
+		box.replaceChildren(...renderOfferBody(card, result, onChosen).flat(3).filter(Boolean));
+		if (focused) document.getElementById(focused)?.focus({ preventScroll: true });
+	};
 	show(cached ?? { ...EMPTY_PREVIEW, isReading: true });
 	if (cached) return box;
 	previewCache.set(key, box);
@@ -93,9 +98,12 @@ function renderMediaOffer(card) {
 }
 
 /** Load the preview. If this device has values to add to the card, the preview shows the extended task and holds the `proposal`. */
-async function loadPreview(card, choices) {
-	const params = { ...choices, source: getDataset(card)?.source, share: getShared(card.original_id) };
+async function loadPreview(card, { map } = {}) {
+	const choices = getChoices(card);
+	const chosen = choices?.read();
+	const params = { ...chosen, map: { ...chosen?.map, ...map }, source: getDataset(card)?.source };
 	const current = await preview(card.id, params);
+	if (choices?.suggest(current.suggested)) return loadPreview(card, { map });
 	if (!card.accepts_proposals || current.missing.length) return current;
 	// A failed comparison is ignored, because the preview reports the error.
 	const compare = (is_forced) => post(`/tasks/${card.id}/compare`, { ...params, is_forced, with_preview: true }).catch(() => null);
@@ -114,10 +122,11 @@ async function loadPreview(card, choices) {
 }
 
 /** Accept the task with the values that the owner has ticked. */
-async function allow(card, { proposal, useBest, missing }, map) {
-	const fields = { ...acceptanceFields.get(card.original_id), source: getDataset(card).source, map, share: getShared(card.original_id), terms: getRequestRecipients(card).getTerms() };
-	const unanswered = missing.find((name) => !map[name]);
-	if (unanswered) throw new Error(`Choose your column under “${unanswered} is”.`);
+async function allow(card, result, values) {
+	const { proposal, useBest, missing } = result;
+	getChoices(card).check(missing, result);
+	const { map, share } = getChoices(card).read(result);
+	const fields = { ...acceptanceFields.get(card.original_id), source: getDataset(card).source, map: { ...map, ...values }, share, terms: getRequestRecipients(card).getTerms() };
 	checkCluster(card.cluster_names, fields);
 	if (proposal) {
 		const { classes, categories } = proposal.isWanted ? proposal : { classes: [], categories: {} };
@@ -163,7 +172,7 @@ function renderTaskChoices(card, result) {
 
 const EMPTY_PREVIEW = { source: "your table", columns: [], used: [], missing: [] };
 
-function renderOfferBody(card, result) {
+function renderOfferBody(card, result, onChosen) {
 	const author = card.author_name;
 	const dataset = getDataset(card);
 	const map = {};
@@ -182,11 +191,12 @@ function renderOfferBody(card, result) {
 		"div",
 		{},
 		renderOfferDatasets(card, dataset),
+		dataset && !getMedium(card.columns) && renderColumnChoices(card, result, onChosen),
 		result.isReading ? h("p", {}, "Looking at your rows …") : renderRows(card, result, map),
 		result.forecast && renderForecast(result.forecast),
 	);
-	const form = nameOwnColumns(card.form, omitColumns(result.map, result.withheld));
-	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderParagraphs(result.carried ?? []), renderShareChoices(card.original_id, result.withheld), renderStandingExcess(card.id));
+	const form = nameOwnColumns(card.form, getChoices(card)?.resolve(result));
+	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderParagraphs(result.carried ?? []), renderStandingExcess(card.id));
 	return [
 		renderTaskTitle(card),
 		h("div", { class: "halves-wide" }, terms, rows),
@@ -194,6 +204,13 @@ function renderOfferBody(card, result) {
 		result.refusal && h("p", { class: "trouble" }, `${result.refusal} Ask ${author} for coarser trees, or change your limits below.`),
 		buttons,
 	];
+}
+
+/** Render a choice for each column. The pattern by which a forecast selects several series is none. */
+function renderColumnChoices(card, result, onChosen) {
+	const choices = getChoices(card);
+	const isColumn = (name) => !card.forecast || result.missing.includes(name) || choices.find(name, result);
+	return choices.render(result, onChosen, choices.names.filter(isColumn));
 }
 
 function renderOfferDatasets(card, dataset) {
@@ -210,13 +227,15 @@ function renderRows(card, result, map) {
 	if (!result.source) return h("p", {}, "This device has no table yet.");
 	// The values of a vector mean nothing to its owner.
 	const renderResult = getMedium(card.columns) ? ({ proposal }) => (proposal ? [renderProposal(proposal)] : []) : renderPreview;
-	if (needsMapping(result)) return renderMapping(result, map, (params) => loadPreview(card, params), renderResult, card.target, getDataset(card)?.map);
+	if (needsMapping(result)) return renderMapping(result, map, (params) => loadPreview(card, params), renderResult);
 	if (result.error) return h("p", { class: "trouble" }, result.error);
 	return renderResult(result);
 }
 
+const isRead = ({ used, map }, name) => used.includes(name) && map[name] !== ABSENT;
+
 function describeUndisclosed(card, result) {
-	const unread = result.columns.filter((name) => !result.used.includes(name));
+	const unread = result.columns.filter((name) => !isRead(result, name));
 	const isUncertain = result.error || result.absent_targets?.length, // The owner may yet map one of these columns.
 		exception = takesWeights(card) ? ", unless chosen as row weights" : "";
 	const columns = isUncertain || !unread.length ? "" : ` Not read: ${formatList(unread)}${exception}.`;
@@ -224,7 +243,7 @@ function describeUndisclosed(card, result) {
 }
 
 export const renderPreview = (result) => {
-	const isSeen = (name) => result.used.includes(name);
+	const isSeen = (name) => isRead(result, name);
 	return [
 		h(
 			"div",
@@ -244,7 +263,7 @@ export const renderPreview = (result) => {
 								{ scope: "col", class: !isSeen(name) && "unseen" },
 								isSeen(name) ? name : h("s", {}, name),
 								" ",
-								!isSeen(name) ? h("small", {}, "not read") : result.map[name] && h("small", {}, result.map[name] === ABSENT ? "absent" : `your ${result.map[name]}`),
+								!isSeen(name) ? h("small", {}, "not read") : result.map[name] && h("small", {}, `your ${result.map[name]}`),
 							),
 						),
 					),
@@ -260,7 +279,7 @@ export const renderPreview = (result) => {
 								h(
 									"td",
 									{ class: !isSeen(result.columns[k]) && "unseen" },
-									isSeen(result.columns[k]) ? cell || h("span", { class: "soft" }, "missing") : h("s", {}, cell),
+									isSeen(result.columns[k]) ? cell || h("span", { class: "soft" }, "missing") : !result.used.includes(result.columns[k]) && h("s", {}, cell),
 								),
 							),
 						),

@@ -11,8 +11,8 @@ import { state } from "./state.js";
 
 const MAX_EXPECTED = 63; // A card names at most 64 devices, including its author.
 const PRIVACY_LABELS = {
-	sums: "Encrypted sums (secure aggregation)",
-	open: "Readable sums (open): the others can read the sums of a single device.",
+	sums: "Encrypted sums (secure aggregation): needs three devices or more.",
+	open: "Not encrypted (gossip): works from two devices on, and the others can read the sums of a single device.",
 };
 
 /**

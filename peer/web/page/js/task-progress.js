@@ -27,14 +27,14 @@ export function renderProgressBar(task) {
 		const share = task.served.progress;
 		return h("progress", { max: 1, value: share, "aria-label": "Training progress" });
 	}
-	if (hasConverged(task)) return h("p", { class: "soft" }, "Training has ended: the model has converged.");
+	if (hasConverged(task)) return h("p", { class: "soft" }, "Training has ended: the model no longer improves.");
 	if (wait?.cause !== "training" || wait.progress.total === null) return null;
 	return h("progress", { max: wait.progress.total, value: wait.progress.done, "aria-label": "Training progress" });
 }
 
 const awaitsNewClass = (task) => Boolean(task.classes) && awaitsRevisedTotal(task) && task.wait.cause === "start";
 
-/** Return the daemon's text on a wait, unless that would call the update after a new class the task's first aggregate. */
+/** Return the daemon's text on a wait, unless that would call the update after a new class the task's first shared model. */
 export function describeWait(task) {
 	if (!awaitsNewClass(task)) return task.wait.text;
 	return `The model keeps answering. Its update with the new class waits for ${formatList(task.wait.devices)}.`;

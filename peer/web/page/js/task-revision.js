@@ -34,7 +34,7 @@ export function revisionView(card) {
 }
 
 /** Show the revision with which a secure task goes on by gossip. */
-export const gossipView = (card) => createReviewView(card, `Continue ${card.name} by gossip`, { privacy: "open" });
+export const gossipView = (card) => createReviewView(card, `Continue ${card.name} with fewer devices, without encrypted sums`, { privacy: "open" });
 
 /** Show the revision that withdraws a proposal to go on by gossip. */
 export const secureView = (card) => createReviewView(card, `Return ${card.name} to secure aggregation`, { privacy: "sums" });

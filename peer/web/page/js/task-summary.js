@@ -1,7 +1,7 @@
 // Plain-language descriptions of a task's score and state, for every model family.
 
 import { describeForecast } from "./forecast-view.js";
-import { spellCount, formatList, formatNumber, toPercent, pluralize } from "./format.js";
+import { spellCount, formatAmount, formatList, formatNumber, toPercent, pluralize } from "./format.js";
 import { getMedium } from "./media-files.js";
 import { getReport } from "./model-api.js";
 import { getCard, isShared, isTraining } from "./state.js";
@@ -36,7 +36,7 @@ const SCORE_PHRASES = {
 	auc: ["AUC ", "", "scores ", "AUC"],
 	balanced_accuracy: ["Right in ", " of 100, averaged over the classes", "gets ", "balanced accuracy"],
 	explained: ["Keeps ", "% of the variation between rows", "scores ", "percentage of variation kept"],
-	r2: ["R² ", "", "scores ", "R²"],
+	r2: ["R² ", "", "scores ", "fit (1 is perfect)"],
 };
 
 const reports = new Map(); // By task: the evaluation of the served model, and the state of the task that it belongs to.
@@ -88,7 +88,8 @@ function getServedScore(task) {
 	const now = assessment.scores[assessment.served]?.[metric]?.value;
 	if (now == null || !SCORE_PHRASES[metric]) return null;
 	const alone = (assessment.scores.alone ?? assessment.scores.local)?.[metric]?.value;
-	return { phrases: SCORE_PHRASES[metric], alone, now, high: 1, ...(SCALES[metric] ?? PERCENT_SCALE) };
+	const errors = metric === "r2" && [assessment.served, "alone" in assessment.scores ? "alone" : "local"].map((name) => assessment.scores[name]?.mae?.value);
+	return { phrases: SCORE_PHRASES[metric], errors, alone, now, high: 1, ...(SCALES[metric] ?? PERCENT_SCALE) };
 }
 
 /** Return a task's local and served scores with their formatter and scale, or null if it has no score. */
@@ -101,14 +102,21 @@ export function getScore(task) {
 	return { phrases: SCORE_PHRASES[metric], alone: task.alone, now: task.now, high: 1, ...(SCALES[metric] ?? PERCENT_SCALE) };
 }
 
-export const explainR2 = (result, target) =>
-	result?.phrases === SCORE_PHRASES.r2 && `R² is the share of the variation in ${target} that the model explains. 1 is perfect, and below 0 is worse than the average of the test rows.`;
+/** State and explain the R² of a regression, whose headline gives the mean error instead. */
+export function explainR2(task) {
+	const result = getScore(task);
+	if (result?.phrases !== SCORE_PHRASES.r2) return null;
+	const meaning = `R² is the share of the variation in ${getCard(task).target} that the model explains. 1 is perfect, and below 0 is worse than the average of the test rows.`;
+	return hasMeanError(result) && !awaitsServedScores(task) ? `${describeMetric(task, result, (_, text) => text).join("")} ${meaning}` : meaning;
+}
+
+const hasMeanError = (result) => result.errors?.[0] != null;
 
 /** Name a result of `getScore`, for a place that shows only its numbers. */
 export const nameScore = (result) => result.phrases[3];
 
 /** Return true if the task was revised, and an earlier revision's model answers until the new one has its own. */
-export const awaitsRevisedTotal = (task) => Boolean(task.served) && task.served.revision !== task.id;
+export const awaitsRevisedTotal = (task) => Boolean(task.served?.revision) && task.served.revision !== task.id;
 
 /** Describe the score in a sentence. `mark(kind, text)` renders each value. */
 export function describeScore(task, mark) {
@@ -119,6 +127,14 @@ export function describeScore(task, mark) {
 	if (awaitsRevisedTotal(task)) return ["The next update brings a new score."];
 	if (!result && task.rows && getMedium(getCard(task).columns)) return ["Answers from this device’s own examples."];
 	if (!result) return [task.served?.n_devices && !task.metric ? (MODEL_DESCRIPTIONS[task.model] ?? "Has learned from these rows.") : "No answer yet."];
+	if (!hasMeanError(result)) return describeMetric(task, result, mark);
+	const [now, alone] = result.errors.map((error) => error != null && formatAmount(+error.toPrecision(2)));
+	const start = ["On average within ", mark(isShared(task) ? "now" : "alone", now), ` of the true ${getCard(task).target}`];
+	if (!isShared(task)) return [...start, ", from this device’s rows alone."];
+	return alone ? [...start, ". Alone, within ", mark("alone", alone), "."] : [...start, "."];
+}
+
+function describeMetric(task, result, mark) {
 	const [before, after, alone] = result.phrases,
 		together = result.format(result.now);
 	if (!isShared(task)) return [before, mark("alone", together), after, ", from this device’s rows alone."];

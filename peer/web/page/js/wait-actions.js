@@ -32,8 +32,9 @@ const CONTROLS = {
 	"take-over": (task) => renderButton("Take over", "This device has taken over the task.", () => post(`/tasks/${task.id}/take-over`)),
 	"propose-classes": (task, { operands }) => [h("p", {}, "Every member sees the names of added classes."), renderButton("Add the classes", "The classes were added.", () => proposeClasses(task, operands))],
 	"map-labels": (task, { operands }) => renderButton("Correct the spelling", "The rows are used now.", () => addMapping(task, operands)),
-	"revise-to-open": (task) => renderLink("Go on by gossip", `#/sharing/gossip/${task.id}`),
+	"revise-to-open": (task) => renderLink("Go on with fewer devices", `#/sharing/gossip/${task.id}`),
 	"revise-to-secure": (task) => renderLink("Return to secure aggregation", `#/sharing/secure/${task.id}`),
+	invite: () => renderLink("Add a device", "#/devices/add"),
 	"raise-budget": () => renderLink("See your privacy budgets", "#/studies"),
 	revoke: (task, { operands }) => renderLink(`Remove ${operands[0]} under Devices`, "#/devices"),
 };

@@ -39,7 +39,7 @@ def test_cluster_below_the_quorum_sends_nothing_and_delays_nobody():
     *_, south, undeclared = collect(world, task, "blocked")
     assert (
         south["why"]
-        == "2 of the 3 devices that an aggregate needs can contribute in cluster s (each needs 5 training rows)"
+        == "2 of the 3 devices that the task needs can contribute in cluster s (each needs 5 training rows)"
     )
     assert south["next"] == "on another device: chinwag task accept task-0 --cluster s"
     assert undeclared["next"] == "chinwag task accept task-0 --cluster NAME"

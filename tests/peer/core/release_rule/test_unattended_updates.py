@@ -59,7 +59,7 @@ def test_task_that_cannot_carry_a_device_takes_turns_with_one_that_does(by_comma
 
     end_wait(world, scored, present[1], by_command)
     assert a.get_status(scored)["why"].startswith(
-        "the next aggregate is waiting for d (offline), or for 5 new rows on each of 3 devices"
+        "the next update is waiting for d (offline), or for 5 new rows on each of 3 devices"
     )
     totals = []
     for _ in range(3):

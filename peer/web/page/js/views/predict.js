@@ -76,6 +76,12 @@ function renderVerticalTask(task) {
 	);
 }
 
+/** Say that a kept version answers instead of the newest model. */
+function renderPin(task) {
+	const history = task?.model_history;
+	return (history?.pinned ?? history?.held) != null && h("p", { class: "soft" }, `${history.summary} `, h("a", { href: `#/learning/${encodeURIComponent(task.name)}` }, "See the kept models"));
+}
+
 function renderForm(schema, reloadForm) {
 	const answer = h("div", { class: "answer" }),
 		hasRows = schema.columns.some((column) => column.usual != null),
@@ -88,6 +94,8 @@ function renderForm(schema, reloadForm) {
 		keepsOutliers = false, // It holds until the next change of a value.
 		lastText = "";
 	const show = (...parts) => {
+		if (isStale) return; // The inputs have changed again.
+		answer.setAttribute("aria-busy", "false");
 		answer.replaceChildren(...parts.filter(Boolean));
 		const warning = answer.querySelector(".trouble")?.innerText ?? "",
 			output = `${(answer.querySelector("tbody") ?? answer.firstChild).innerText} ${warning}`.trim();
@@ -103,7 +111,7 @@ function renderForm(schema, reloadForm) {
 		const override = output.refusal && output.has_inputs && h("button", { type: "button", class: "button plain", onclick: () => requestPrediction(true) }, "The value is real: predict anyway");
 		const caveat = question.keep_outliers.length > 0 && h("p", { class: "trouble" }, "The model has learned from no such value, so it may be far off.");
 		if (caveat) output.now.margin = null; // It was measured on ordinary rows.
-		show(...renderOutput({ ...schema, isShared: Boolean(task) && isShared(task) }, output), override || caveat);
+		show(...renderOutput({ ...schema, isShared: Boolean(task) && isShared(task) }, output), override || caveat, renderPin(task));
 	};
 	const showError = async (error) => {
 		await reloadForm().catch(() => null); // The error below says enough.
@@ -112,6 +120,7 @@ function renderForm(schema, reloadForm) {
 	const requestPrediction = async (isConfirmed) => {
 		keepsOutliers = isConfirmed === true;
 		isStale = true;
+		answer.setAttribute("aria-busy", "true"); // The style then hides the previous answer.
 		if (isPending) return; // Keep one request in flight, then send the latest values.
 		isPending = true;
 		while (isStale) {
@@ -246,7 +255,7 @@ function renderOutput(schema, output) {
 	const { refusal, imputed, targets } = output;
 	const hasAnswer = targets?.some(({ now }) => now.answer != null); // One target's alarm stands without the others.
 	if (refusal && !hasAnswer) return [h("h1", {}, renderTitle(schema), "No prediction."), h("p", { class: "trouble" }, refusal)];
-	const note = imputed.length > 0 && h("p", { class: "trouble" }, `Missing and imputed: ${formatList(imputed)}.`);
+	const note = imputed.length > 0 && h("p", { class: "trouble" }, `Not given, so the model has filled in a value: ${formatList(imputed)}.`);
 	const distance = output.is_distant && h("p", { class: "trouble" }, "A value lies beyond the training rows.");
 	return [...(targets ? renderTargets : renderPredictions)(schema, output), note, distance, refusal && h("p", { class: "trouble" }, refusal)];
 }

@@ -3,29 +3,22 @@
 import { actionButton } from "../action-button.js";
 import { get, post } from "../api.js";
 import { renderBudgets } from "../budgets.js";
-import { createCheckbox, renderCheckbox, renderSection } from "../controls.js";
+import { createCheckbox, createSlot, renderCheckbox, renderFold, renderSection } from "../controls.js";
 import { h } from "../dom.js";
 import { formatList, pluralize } from "../format.js";
 import { renderNewStudyForm } from "../new-study-form.js";
-import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "../request-card.js";
+import { renderReview, renderStudyQuestions } from "../open-questions.js";
+import { renderRequestCard, renderRequestTitle } from "../request-card.js";
 import { describeSharing, renderLive } from "../sharing-record.js";
 import { renderRemainingConsent, renderStandingOffer } from "../standing-consent.js";
-import { findMappingOf, getApprovals, needsOwner, state } from "../state.js";
+import { findMappingOf, getApprovals, needsOwner, refresh, state } from "../state.js";
 import { renderAction } from "../waits.js";
 import { getStudyDataset, renderAcceptanceNotes, renderAcceptForm } from "../study-acceptance.js";
-import { getShared, listWithheld, omitColumns } from "../withheld-columns.js";
 import { createQuestionLog, renderTable } from "../study-log.js";
 import { renderPlanForm, renderPlanProgress, renderReportLinks } from "../study-plan-run.js";
 import { createQuestionForm, mayOmitDevices } from "../study-question-form.js";
 import { renderPlan, renderTerms } from "../study-terms.js";
 import { isApprovalOpen, renderApproval, renderOptionalApproval } from "../task-progress.js";
-
-/** Return the local names of a study's columns: those in use, or before acceptance those that its dataset remembers. */
-function findColumnMapping(study) {
-	const dataset = getStudyDataset(study);
-	const remembered = Object.entries(dataset?.map ?? {}).filter(([name]) => !dataset.columns.includes(name));
-	return findMappingOf(study.id) ?? omitColumns(Object.fromEntries(remembered), listWithheld(study.id, study.form.columns, dataset));
-}
 
 const DECISIONS = { offered: "has not accepted", accepted: "accepted", optional: "accepted as optional", left: "declined or left" };
 const STATES = { enrolling: "not started", running: "open", closed: "closed" };
@@ -48,20 +41,10 @@ export default function studiesView(id) {
 	return { page, update, onEvent: (kind) => kind === "study.changed" && update(), stop: () => clearInterval(timer) };
 }
 
-/** Create a box that is redrawn only when its key changes, so that updates do not disturb a form inside it. */
-function createSlot() {
-	const box = h("div");
-	let shown;
-	box.show = (key, render) => {
-		if (shown !== JSON.stringify(key)) box.replaceChildren(...[render()].flat().filter(Boolean));
-		shown = JSON.stringify(key);
-	};
-	return box;
-}
-
 function createListPage() {
 	const [list, form, budgets] = [createSlot(), createSlot(), createSlot()];
-	const introduction = "A study answers statistical questions over all sites, such as a Table 1, a regression or a survival curve.";
+	const introduction = "A study answers statistical questions over all sites, such as a summary of each group, a regression or a survival curve.";
+	form.append(h("p", { role: "status" }, "Loading …"));
 	const load = async () => {
 		const [{ studies }, response] = await Promise.all([get("/studies"), get("/budgets")]);
 		list.show(studies, () => studies.length && renderSection("In this network", h("ul", { class: "rows" }, studies.map(renderStudyRow))));
@@ -90,11 +73,12 @@ function renderDepartures(study) {
 	return h("p", {}, `Declined or left: ${formatList(names)}. Ask the owners to take part after all, add a device, or choose ${next}.`);
 }
 
-/** Render the first question that waits for the owner's review. */
-function renderReview(study, path) {
-	const form = nameOwnColumns(study.held_forms[0], findColumnMapping(study));
-	const answer = (approve) => () => post(`${path}/questions/${study.held[0]}/review`, { approve });
-	return renderRequestCard(renderRequestTitle(form), renderShortForm(form, getStudyDataset(study)?.name), renderAnswerButtons(answer(true), answer(false)));
+/** Render an invitation, whose terms follow the owner's choice of columns. */
+function renderInvitation(study, path) {
+	const terms = h("div");
+	const showTerms = (map) => terms.replaceChildren(...renderTerms(study, getStudyDataset(study)?.name, map));
+	showTerms();
+	return renderRequestCard(renderRequestTitle(study.form), terms, renderPlan(study, path), renderAcceptForm(study, path, showTerms));
 }
 
 const renderStudyRow = (study) =>
@@ -111,17 +95,20 @@ function createStudyPage(path, update) {
 	const [head, review, consent, offer, form, planForm, planProgress, devices, terms] = Array.from({ length: 9 }, createSlot);
 	const log = createQuestionLog(path);
 	let question = null;
+	head.append(h("p", { role: "status" }, "Loading the study …"));
 	const spending = h("p", { class: "soft" });
 	const load = async () => {
 		const [study, { questions }, run] = await Promise.all([get(path), get(`${path}/questions`), get(`${path}/plan/run`)]);
+		// The record of what is shared must not be older than the decision beside it.
+		if (study.decision !== state.studies.find(({ id }) => id === study.id)?.decision) await refresh();
 		const isInvited = needsOwner(study) && study.decision === "offered" && !study.is_analyst;
 		const isUnderReview = study.held.length > 0; // No other request is shown meanwhile, because all have the same buttons.
 		const approval = !isUnderReview && getApprovals().find(({ id }) => id === study.id);
 		const isAsked = isUnderReview || isInvited || Boolean(approval);
 		const mayAsk = study.is_analyst && study.state === "running";
 		const hasAnswers = questions.some((question) => question.state === "answered");
-		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length, state.standing.map((grant) => grant.state), findColumnMapping(study), getShared(study.id)];
-		head.show([summarize(study), study.why, study.devices, isUnderReview, hasAnswers, approval, state.optionalApprovals, isApprovalOpen(study.id), renderAcceptanceNotes(study).length], () => [
+		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length, state.standing.map((grant) => grant.state), findMappingOf(study.id), getStudyDataset(study)?.withheld];
+		head.show([summarize(study), study.why, study.devices, isUnderReview, hasAnswers, approval, state.optionalApprovals, isApprovalOpen(study.id), renderAcceptanceNotes(study).map((note) => note.textContent)], () => [
 			h("h1", {}, study.name),
 			study.about && h("p", {}, study.about),
 			h("p", { class: "soft" }, summarize(study)),
@@ -136,8 +123,8 @@ function createStudyPage(path, update) {
 			approval && renderApproval(approval),
 		]);
 		const dataset = getStudyDataset(study)?.name;
-		consent.show(consentKey, () => isInvited && renderRequestCard(renderRequestTitle(study.form), renderTerms(study, dataset, findColumnMapping(study)), renderPlan(study, path), renderAcceptForm(study, path)));
-		review.show([study.held, findColumnMapping(study)], () => isUnderReview && renderReview(study, path));
+		consent.show(consentKey, () => isInvited && renderInvitation(study, path));
+		review.show([study.held, study.doubts, findMappingOf(study.id)], () => [isUnderReview && renderReview(study), ...renderStudyQuestions(study)]);
 		offer.show([Boolean(renderStandingOffer()), isAsked], () => !isAsked && renderStandingOffer());
 		if (mayAsk) question ??= createQuestionForm(study, path, log.reveal); // A refresh must not reset a half-typed question.
 		question?.update(study);
@@ -146,7 +133,7 @@ function createStudyPage(path, update) {
 		planForm.show(mayAsk, () => mayAsk && renderSection("Analysis plan", renderPlanForm(study, path, update), planProgress));
 		planProgress.show(run, () => renderPlanProgress(run, path));
 		devices.show([study.devices, study.state], () => !isInvited && renderDevices(study, path));
-		terms.show(consentKey, () => !isInvited && renderSection("Terms", spending, renderTerms(study, dataset, findColumnMapping(study)), renderPlan(study, path), renderChanges(study, path)));
+		terms.show(consentKey, () => !isInvited && renderSection("Terms", Boolean(study.epsilon) && renderFold("The budget in detail", spending), renderTerms(study, dataset, findMappingOf(study.id)), renderPlan(study, path), renderChanges(study, path)));
 		log.update(questions, study);
 	};
 	return { page: h("div", { class: "studies" }, head, review, consent, offer, form, planForm, log.section, devices, terms), load };
