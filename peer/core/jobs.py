@@ -159,7 +159,6 @@ class ModelScored(JobResult, frozen=True):
 
     now: float | None
     detail: Detail | None = None
-    importance: Mapping[str, float] | None = None
     assessment: Assessment | None = None
     submodels: Submodels | None = None
     verdict: VersionVerdict | None = None
@@ -171,7 +170,7 @@ class ScoreModel(Job[ModelScored], frozen=True):
     is_evaluated: bool = False
     """True to return the evaluation statistics, which the devices pool."""
     is_explained: bool = False
-    """True to compute the feature importances, and to look for a better model variant."""
+    """True to look for a better model variant."""
     comparison: VersionQuery | None = None
     """If this names a served version, all but the evaluation statistics describe that one."""
 

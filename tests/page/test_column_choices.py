@@ -45,8 +45,12 @@ def accept(owner, request, name):
 
 
 def list_logged_columns(owner, task):
-    days = [day for day in owner.get("/sent/days")["days"] if day["task"] == task]
-    return {column for day in days for column in day["columns"]}
+    def read():
+        days = [day for day in owner.get("/sent/days")["days"] if day["task"] == task]
+        return {column for day in days for column in day["columns"]}
+
+    owner.until(read)  # The log is written every few seconds.
+    return read()
 
 
 def test_kept_column_stays_home_until_it_is_shared(owners):
@@ -97,6 +101,7 @@ def test_kept_column_stays_home_until_it_is_shared(owners):
         bob.until(lambda name=column: name not in bob.get("/withheld-columns")["columns"])
 
 
+@pytest.mark.full_run
 def test_newer_file_that_lacks_a_column_says_so_first(owners):
     ada = owners[0]
     ada.type("task", "new", "solo", "--target", "cost", "--privacy", "open", "--yes")
@@ -108,6 +113,7 @@ def test_newer_file_that_lacks_a_column_says_so_first(owners):
     ada.until(lambda: "cannot use this file" not in ada.read())
 
 
+@pytest.mark.full_run
 def test_task_that_lacks_a_device_shows_the_way_on(owners):
     ada, bob, cleo = owners
     ada.type("task", "new", "secure", "--target", "cost", "--privacy", "sums", "--yes")
@@ -143,6 +149,7 @@ def find_card(owner, name):
     return next(card for card in owner.get("/tasks")["tasks"] if card["name"] == name)
 
 
+@pytest.mark.full_run
 def test_questions_of_a_study_are_answered_on_home(owners):
     ada, bob, cleo = owners
     terms = ["--columns", "weight,hiv", "--updates", "per-site", "--yes"]
@@ -182,6 +189,7 @@ def test_questions_of_a_study_are_answered_on_home(owners):
     assert list_logged_columns(bob, "ward") == {"weight"}
 
 
+@pytest.mark.full_run
 def test_question_about_appended_rows_is_answered_on_home(owners):
     ada = owners[0]
     path = ada.write("pump.csv", make_houses(5, 200).add_prefix("pump_"))
@@ -198,3 +206,31 @@ def test_question_about_appended_rows_is_answered_on_home(owners):
     ada.click("Save the answer")
     ada.until(lambda: "has a question" not in ada.read())
     ada.until(lambda: ada.find_task("pump")["rows"] + ada.find_task("pump")["test_rows"] == 260)
+
+
+@pytest.mark.full_run
+def test_answer_is_explained_and_never_stands_beside_newer_inputs(owners):
+    ada = owners[0]
+    path = ada.write("flats.csv", make_houses(7, 200))
+    options = ["--target", "price", "--privacy", "open", "--yes"]
+    ada.type("task", "new", "flats", "--data", str(path), *options)
+    ada.until(lambda: ada.find_task("flats").get("importance"))
+    ada.go_to("/learning/flats")
+    ada.until(lambda: ada.read("section > div .bars > span").startswith("area"))
+    ada.audit("importance")
+
+    ada.go_to("/try/flats")
+    ada.sees("off by less than")
+    held = []
+    ada.page.route("**/predict/*", lambda route: held.append(route), times=1)
+    ada.page.locator("#f-area").fill("190")
+    ada.page.locator(".answer h1").wait_for(state="hidden")
+    ada.until(lambda: held)
+    held[0].fallback()
+    ada.click("Why this answer?")
+    ada.sees("The average answer")
+    name, change, *_ = ada.read(".explanation .bars > span").splitlines()
+    mean_area = make_houses(7, 200)["area"].mean()
+    assert name == "area"
+    assert float(change.replace(",", "")) == pytest.approx(2000 * (190 - mean_area), rel=0.1)
+    ada.audit("explanation")

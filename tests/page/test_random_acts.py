@@ -1,5 +1,6 @@
 """Owners act at random in their pages. After each act, every screen must agree with its daemon's
-record of what is shared, and that record with the owners' decisions and with the audit log.
+record of what is shared, and that record with the owners' decisions and with the audit log. The log
+must name the columns that the forms have shown.
 """
 
 import random
@@ -17,6 +18,8 @@ NAMES = ("ada", "bob", "cleo")
 OPTIONS = {"rent": ("--privacy", "open"), "sale": ("--privacy", "sums", "--updates", "immediate")}
 SCREENS = ("/", "/sharing", "/devices")
 
+SENSITIVE = "age"
+KEEP = "Keep on this device"
 PRIVATE_PARTS = {"statistics", "weights", "evaluation"}
 """The parts of the audit log that are computed from a device's rows for one recipient."""
 
@@ -24,10 +27,12 @@ PRIVATE_PARTS = {"statistics", "weights", "evaluation"}
 @dataclass
 class Decisions:
     """What one owner has decided, as the test remembers it. `accepted` maps each task to the names
-    of its permitted recipients.
+    of its permitted recipients, and `columns` to the columns that its form has shown.
     """
 
     accepted: dict[str, set[str]] = field(default_factory=dict)
+    columns: dict[str, set[str]] = field(default_factory=dict)
+    is_withholding: bool = False
     is_paused: bool = False
     is_removed: bool = False
 
@@ -50,8 +55,10 @@ class Story:
             self.paths += share_task(owners[:2], task, *options, seed=10 * index)
             for owner in owners[:2]:
                 self.decisions[owner.name].accepted[task] = set(NAMES)
+                self.decisions[owner.name].columns[task] = set(make_houses(0))
         self.paths.append(owners[2].write("houses.csv", make_houses(30)))
-        owners[2].post("/datasets", source=str(self.paths[-1]))
+        added = owners[2].post("/datasets", source=str(self.paths[-1]))
+        owners[2].post(f"/datasets/{added['dataset']['id']}/select")
         owners[2].until(lambda: len(owners[2].get("/tasks")["tasks"]) == 2)
         self.offered = list(OPTIONS)
 
@@ -63,7 +70,7 @@ class Story:
             decisions = self.decisions[owner.name]
             if decisions.is_removed:
                 continue
-            possible = []
+            possible = [(self.withhold, owner)] if owner is others[-1] else []
             if decisions.is_paused:
                 possible.append((self.resume, owner))
             elif decisions.accepted:
@@ -118,11 +125,35 @@ class Story:
     def accept(self, owner, task):
         request = owner.page.locator(".request", has_text=f"join the task {task}")
         request.get_by_text("Your newest three rows").wait_for()
+        decisions = self.decisions[owner.name]
+        choice = request.get_by_label(SENSITIVE, exact=True)
+        assert (choice.input_value() == "NA") == decisions.is_withholding
+        is_kept = self.random.random() < 0.5
+        choice.select_option("NA" if is_kept else SENSITIVE)
+        request.get_by_text("Your newest three rows").wait_for()
+        reads = request.locator(".short-form > div", has_text="From your dataset").inner_text()
+        decisions.columns[task] = set(re.findall(r"\w+", reads)) & set(make_houses(0))
+        assert (SENSITIVE in decisions.columns[task]) != is_kept
+        decisions.is_withholding |= is_kept
         request.get_by_text("Limit the recipients").click()
         recipients = self.choose_recipients(owner, request)
         self.submit(owner, "Accept", "/accept", request)
         self.decisions[owner.name].accepted[task] = recipients
         self.offered.remove(task)
+
+    def withhold(self, owner):
+        """Keep a column under My data, or share it again. Running work goes on reading it."""
+        decisions = self.decisions[owner.name]
+        decisions.is_withholding = not decisions.is_withholding
+        owner.go_to("/data")
+        choice = owner.page.get_by_label(SENSITIVE, exact=True)
+        choice.select_option(label=KEEP if decisions.is_withholding else "Share")
+        withheld = [SENSITIVE] if decisions.is_withholding else []
+        owner.until(lambda: owner.get("/withheld-columns")["columns"] == withheld)
+        for task in decisions.accepted if withheld else ():
+            if SENSITIVE in decisions.columns[task]:
+                owner.sees(f"{task} still reads {SENSITIVE}.")
+        owner.go_to("/sharing")
 
     def limit(self, owner, task):
         owner.unfold(f"Set limits {task}")
@@ -211,6 +242,10 @@ class Story:
     def check_audit_log(self, owner, shared, n_earlier):
         own = self.decisions[owner.name]
         for line in owner.get("/sent?last=1000")["lines"]:
+            if line["columns"]:
+                # A revision drops the rooms.
+                shown = own.columns[line["name"]]
+                assert set(line["columns"]) in (shown, shown - {"rooms"}), (self.acts, line)
             if line["n"] <= n_earlier or line["to"] is None or line["part"] not in PRIVATE_PARTS:
                 continue
             # A device that has left a secure task may still subtract its rows from the total.

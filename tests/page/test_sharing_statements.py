@@ -157,6 +157,9 @@ def test_invitation_is_reported_as_it_ends(window):
         ada.page.locator(".invite").wait_for(state="detached")
 
         paste(bob, invite(ada))
+        words = bob.read(".words")
+        bob.page.reload()
+        bob.sees(words, ".words")
         assert "has joined" not in bob.read()
         ada.click("No, turn it away")
         bob.sees("This device was turned away.")
@@ -165,6 +168,7 @@ def test_invitation_is_reported_as_it_ends(window):
         # A file that is uploaded on a request does not become the default dataset.
         bob.post("/datasets", source=str(bob.write("houses.csv", make_houses(0))))
         bob.go_to("/")
+        assert "another device – done" not in bob.read()
         paste(bob, invite(ada), is_mine=True)
         ada.click("Yes, the same words")
         bob.until(lambda: bob.get("/standing-grants")["grants"])

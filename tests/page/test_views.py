@@ -152,7 +152,9 @@ def test_answer_comes_first_and_the_rest_is_folded(
     navigate(window, "#/learning")
     window.wait_for_text("Metrics and variants")
     assert page.locator("main h2:visible").first.inner_text() == "Whose rows are in the model"
-    assert page.locator("figure:visible").count() == 1
+    importance = page.locator("section", has_text="Which columns matter most")
+    importance.wait_for()
+    assert page.locator("figure:visible").count() == 1 + importance.locator("figure").count()
     assert audit_page(page, "learning-folded", ["light"]) == []
     page.get_by_text("Metrics and variants").click()
     table = page.get_by_role("region", name="Scores in detail")

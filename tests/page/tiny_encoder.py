@@ -1,4 +1,4 @@
-"""A picture encoder with one small layer of random weights. It tells colours apart."""
+"""Encoders with few random weights. One tells colours apart, and the other some words."""
 
 import json
 
@@ -64,3 +64,27 @@ def write_tiny_encoder(folder):
     save_file(tensors, folder / "model.safetensors")
     (folder / "config.json").write_text(json.dumps(CONFIG))
     (folder / "preprocessor_config.json").write_text(json.dumps(PREPROCESSOR))
+
+
+def write_tiny_text_encoder(folder, words):
+    """Write a BERT without layers, whose vector is the sum of the words' random embeddings."""
+    vocabulary = {word: index for index, word in enumerate(["[UNK]", "probe", *words])}
+    weights = {
+        "word_embeddings.weight": np.random.default_rng(0).normal(size=(len(vocabulary), WIDTH)),
+        "token_type_embeddings.weight": np.zeros((1, WIDTH)),
+        "position_embeddings.weight": np.zeros((256, WIDTH)),
+        "LayerNorm.weight": np.ones(WIDTH),
+        "LayerNorm.bias": np.zeros(WIDTH),
+    }
+    config = CONFIG | {"model_type": "bert", "num_hidden_layers": 0, "hidden_act": "gelu"}
+    tokenizer = {
+        "version": "1.0",
+        "added_tokens": [],
+        "pre_tokenizer": {"type": "Whitespace"},
+        "model": {"type": "WordLevel", "vocab": vocabulary, "unk_token": "[UNK]"},
+    }
+    folder.mkdir()
+    tensors = {f"embeddings.{name}": array.astype(np.float32) for name, array in weights.items()}
+    save_file(tensors, folder / "model.safetensors")
+    (folder / "config.json").write_text(json.dumps(config))
+    (folder / "tokenizer.json").write_text(json.dumps(tokenizer))

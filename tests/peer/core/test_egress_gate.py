@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from peer.consent.grants import DenialReason, Grant, PublishTarget
 from peer.consent.signed_grant import FROM_CARD
 from peer.core.custom_models.checkpoints import StoreStep
-from peer.core.egress import EgressGate
+from peer.core.egress import Consent, EgressGate
 from peer.core.events import Persist, Tick
 from peer.core.model_state import Snapshot
 from peer.core.node_config import NodeConfig
@@ -302,3 +302,13 @@ def test_audit_entries_join_the_first_write_that_is_flushed(records):
     assert actions[2].records[:-1] == records
     assert actions[2].records[-1].part == "update"
     assert actions[3] == Persist(())
+
+
+def test_columns_are_listed_in_each_period_and_after_each_change():
+    gate = Device().gate
+    sent = [(900, ("u", "y")), (901, ("u", "y")), (902, ("y",)), (1799, ("y",)), (1800, ("y",))]
+    for at, columns in sent:
+        consent = Consent(TASK_ID, "pumps", Grant(), columns=columns)
+        assert gate.release_payload(consent, "update", FRIEND, b"data", at) is None
+    listed = [entry.columns for entry in gate.take_audit_entries()]
+    assert listed == [("u", "y"), (), ("y",), (), ("y",)]

@@ -311,4 +311,5 @@ def test_entries_contain_only_documented_fields(tmp_path: Path, store: Store) ->
         "epoch",
         "bytes",
         "digest",
+        "columns",
     ]

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -106,3 +107,33 @@ def test_pruned_days_are_reported_from_summaries(
     expected = [(day, "pi", 2, 200) for day in range(10)]
     assert read_totals(DailyAuditTotals(tmp_path)) == expected
     assert read_totals(old) == expected  # Entries read before pruning are not counted twice.
+
+
+def read_columns(folder: Path) -> dict[int, list[str] | None]:
+    totals = DailyAuditTotals(folder).read(1000)
+    return {round((key.day + DAY / 2 - NOON) / DAY): each.columns for key, each in totals.items()}
+
+
+def test_columns_of_a_day_outlive_its_entries_unless_one_lacks_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def format_earlier_line(entry: AuditEntry, number: int, first: int) -> str:
+        return format_line(entry, number, first).replace(',"columns":[]', "")
+
+    format_line = AuditEntry.line
+    with contextlib.closing(Store(tmp_path)) as store:
+        store.commit([replace(make_entry(NOON), columns=("age", "hiv"))])
+        store.commit([make_entry(NOON + 60, NAS), replace(make_entry(NOON + 90), columns=("sex",))])
+        store.commit([replace(make_entry(NOON + DAY), columns=("age",))])
+        with monkeypatch.context() as patch:  # The device is rolled back for a while.
+            patch.setattr(AuditEntry, "line", format_earlier_line)
+            store.commit([make_entry(NOON + DAY + 60)])
+        store.commit([replace(make_entry(NOON + 2 * DAY), columns=("age",))])
+        expected = {0: ["age", "hiv", "sex"], 1: None, 2: ["age"]}
+        assert read_columns(tmp_path) == expected
+        first, *_ = DailyAuditTotals(tmp_path).read(1000).values()
+        assert (first.first, first.last) == (NOON, NOON + 90)
+
+        store.commit([make_entry(NOON + 40 * DAY), make_entry(NOON + 41 * DAY)])
+    assert audit_log.verify_audit_log(tmp_path).lines == 2
+    assert read_columns(tmp_path) == expected | {40: [], 41: []}

@@ -28,8 +28,8 @@ OLDER_REVISIONS: Final = "A device that has not joined this revision may keep an
 STILL_INCLUDED: Final = "The rows that this device contributed are still in the others' model."
 MAYBE_INCLUDED: Final = "This device cannot tell whether the others' model still holds its rows."
 EARLIER_MODEL: Final = (
-    "Rows that this device contributed to an earlier revision stay in that revision's model. "
-    "The others use it until this revision has a joint model."
+    "The task has changed, by a revision or an added class or category. Rows that this device "
+    "contributed before stay in the earlier model, which the others use until they have a new one."
 )
 ENDED: Final = "The task has ended, so its model no longer changes, and withdrawn rows may remain."
 RESTORED_BY_RESUME: Final = (

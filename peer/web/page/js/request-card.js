@@ -36,7 +36,7 @@ function describeReading(form, dataset) {
 const HEADING_OF_REQUEST = "About the request";
 
 /** Render every disclosure under its heading. `moreDetails` stand under the last one, about the request itself. */
-function renderDetails({ details, headings }, ...moreDetails) {
+function renderDetails({ details, headings = [] }, ...moreDetails) {
 	const getHeading = (index) => headings[index] ?? "The terms";
 	const renderPart = (heading) => {
 		const items = details.filter((_, index) => getHeading(index) === heading).map((text) => h("li", {}, text));

@@ -170,3 +170,35 @@ def test_approve_says_what_holds_up_the_update(tmp_path, capsys, monkeypatch):
     with encoding_numbers():
         asyncio.run(run())
     assert "but the task needs 20" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_deleted_example_leaves_the_secure_total_of_three_devices(tmp_path):
+    async def wait_for_rows(daemons, n_rows):
+        for daemon in daemons:
+            await until(daemon, lambda status: status["tasks"][0]["rows_total"] == n_rows)
+
+    async def approve(north):
+        await until(north, lambda listed: listed["approvals"] or listed["optional"], "/approvals")
+        arguments = ["--home", str(tmp_path / "north"), "approve", "birds", "--yes"]
+        assert await asyncio.to_thread(main, arguments) == 0
+
+    async def run():
+        async with run_network(tmp_path, "north", "south", "west") as daemons:
+            north = daemons[0]
+            await share_birds(tmp_path, daemons)
+            [card] = (await get(north, "/tasks"))["tasks"]
+            assert card["privacy"] == "sums"
+            n_rows = (await get(north, "/status"))["tasks"][0]["rows_total"]
+            await send(north, "/media/birds/examples", "5123 77 4321", label="owl")
+            await approve(north)
+            await wait_for_rows(daemons, n_rows + 1)
+
+            [example] = (await get(north, "/media/birds/examples"))["examples"]
+            await post(north, f"/media/birds/examples/{example['key']}/delete")
+            await approve(north)
+            await wait_for_rows(daemons, n_rows)
+            await until(north, lambda _: not find_traces(Home(tmp_path / "north"), "5123 77 4321"))
+
+    with encoding_numbers():
+        asyncio.run(run())

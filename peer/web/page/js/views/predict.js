@@ -5,6 +5,7 @@ import { renderHistogram, renderTable } from "../charts.js";
 import { h, announce } from "../dom.js";
 import { renderAction } from "../waits.js";
 import { renderDisc } from "../disc.js";
+import { renderExplanation } from "../explanation.js";
 import { renderForecastAnswer } from "../forecast-view.js";
 import { renderDownloads, renderJointPrediction } from "../downloads.js";
 import { createMediaView } from "../media.js";
@@ -104,14 +105,15 @@ function renderForm(schema, reloadForm) {
 	};
 	const showPrediction = async () => {
 		const numbers = schema.columns.filter(({ kind }) => kind === "number").map(({ name }) => name);
-		const question = { values, keep_outliers: keepsOutliers ? numbers : [] };
+		const question = { values: { ...values }, keep_outliers: keepsOutliers ? numbers : [] };
 		// The page's own status is not reloaded while the user types, and another device may have joined meanwhile.
 		const [output, { tasks }] = await Promise.all([post(`/predict/${schema.id}`, question), get("/status")]);
 		const task = tasks.find(({ id }) => id === schema.id) ?? tasks.find(({ name }) => name === schema.name);
 		const override = output.refusal && output.has_inputs && h("button", { type: "button", class: "button plain", onclick: () => requestPrediction(true) }, "The value is real: predict anyway");
 		const caveat = question.keep_outliers.length > 0 && h("p", { class: "trouble" }, "The model has learned from no such value, so it may be far off.");
 		if (caveat) output.now.margin = null; // It was measured on ordinary rows.
-		show(...renderOutput({ ...schema, isShared: Boolean(task) && isShared(task) }, output), override || caveat, renderPin(task));
+		const why = !output.refusal && output.now.answer != null && Boolean(task && getCard(task)?.target) && renderExplanation(schema.id, question);
+		show(...renderOutput({ ...schema, isShared: Boolean(task) && isShared(task) }, output), override || caveat, renderPin(task), why);
 	};
 	const showError = async (error) => {
 		await reloadForm().catch(() => null); // The error below says enough.
@@ -169,7 +171,8 @@ function renderForm(schema, reloadForm) {
 }
 
 /** Return a field's initial value: the typical local value, or the current date and time. */
-function getInitialValue({ kind, usual, low, high, texts, is_whole: isWhole }, hasRows) {
+function getInitialValue({ kind, usual, low, high, texts, is_whole: isWhole, is_local: isLocal }, hasRows) {
+	if (isLocal) return null;
 	if (kind === "number" && usual == null && hasRows) return null; // This device lacks the column, and zero would be a measurement.
 	const now = new Date(Date.now() - 60000 * new Date().getTimezoneOffset()).toISOString();
 	if (kind === "number") {
@@ -186,15 +189,15 @@ function createField(column, values, requestPrediction) {
 		label = h("label", { for: id }, name);
 	if (kind === "number") return createSlider(column, values, requestPrediction, id, label);
 	const input =
-		kind === "text"
+		kind === "text" && !column.is_local
 			? h(
 					"select",
 					{ id },
 					[...column.texts, OTHER_CATEGORY].map((text) => h("option", { value: text }, text || "(missing)")),
 				)
-			: h("input", { id, type: kind === "moment" ? "datetime-local" : kind });
+			: h("input", { id, type: kind === "moment" ? "datetime-local" : kind, placeholder: column.is_local && "optional" });
 	const sync = () => {
-		input.value = values[name];
+		input.value = values[name] ?? "";
 	};
 	input.addEventListener("input", () => {
 		values[name] = input.value || null;
