@@ -120,10 +120,6 @@ class PeerTable(toml.Table, frozen=True):
         try:
             Text(64).check(self.name, "name")
         except WireError as error:
-            if len(self.name.encode(errors="replace")) > 64:
-                raise ValueError(
-                    "the name is too long: it has room for 64 letters, and for fewer if they have accents or are not Latin"
-                ) from None
             raise ValueError(str(error)) from None
 
 

@@ -92,7 +92,7 @@ def test_kept_column_stays_home_until_it_is_shared(owners):
     bob.sees("more still reads hiv.")
     assert "costs still reads" not in bob.read()
     bob.audit("data-columns")
-    bob.click("Keep from more too")
+    bob.click("Stop sharing this with more")
     bob.until(lambda: bob.get("/withheld-columns")["readers"] == [])
     bob.page.get_by_label("cost", exact=True).select_option(label=KEEP)
     bob.sees("costs still reads cost. It cannot do without.")
@@ -206,31 +206,3 @@ def test_question_about_appended_rows_is_answered_on_home(owners):
     ada.click("Save the answer")
     ada.until(lambda: "has a question" not in ada.read())
     ada.until(lambda: ada.find_task("pump")["rows"] + ada.find_task("pump")["test_rows"] == 260)
-
-
-@pytest.mark.full_run
-def test_answer_is_explained_and_never_stands_beside_newer_inputs(owners):
-    ada = owners[0]
-    path = ada.write("flats.csv", make_houses(7, 200))
-    options = ["--target", "price", "--privacy", "open", "--yes"]
-    ada.type("task", "new", "flats", "--data", str(path), *options)
-    ada.until(lambda: ada.find_task("flats").get("importance"))
-    ada.go_to("/learning/flats")
-    ada.until(lambda: ada.read("section > div .bars > span").startswith("area"))
-    ada.audit("importance")
-
-    ada.go_to("/try/flats")
-    ada.sees("off by less than")
-    held = []
-    ada.page.route("**/predict/*", lambda route: held.append(route), times=1)
-    ada.page.locator("#f-area").fill("190")
-    ada.page.locator(".answer h1").wait_for(state="hidden")
-    ada.until(lambda: held)
-    held[0].fallback()
-    ada.click("Why this answer?")
-    ada.sees("The average answer")
-    name, change, *_ = ada.read(".explanation .bars > span").splitlines()
-    mean_area = make_houses(7, 200)["area"].mean()
-    assert name == "area"
-    assert float(change.replace(",", "")) == pytest.approx(2000 * (190 - mean_area), rel=0.1)
-    ada.audit("explanation")

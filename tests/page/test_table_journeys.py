@@ -333,6 +333,9 @@ def test_errors_name_the_field(owner):
     owner.page.get_by_label("What should the others call").fill("")
     owner.page.keyboard.press("Enter")
     owner.sees("Fill in “What should the others call this device?”")
+    owner.page.get_by_label("What should the others call").fill("Ü" * 64)
+    owner.page.keyboard.press("Enter")
+    owner.sees("The name is too long.")
 
 
 def test_downloads_name_a_missing_library_and_work_with_it(windows, tmp_path, monkeypatch):

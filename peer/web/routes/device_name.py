@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from starlette.requests import Request
 from starlette.routing import Route
@@ -11,10 +11,14 @@ from ...daemon.data_sources import DataSources
 from ...home.config import load_config
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
+from ...text.errors import ControlError, Exit
 from ..routing import json_route
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
+
+MAX_NAME_BYTES: Final = 64
+"""The limit of a name in a peer's record, in UTF-8."""
 
 
 class NameChange(RequestModel, frozen=True):
@@ -32,6 +36,9 @@ class DeviceName(ResponseModel, frozen=True):
 def routes(daemon: Daemon) -> list[Route]:
     async def rename(request: Request, params: NameChange) -> DeviceName:
         """Set the name under which the other devices see this one."""
+        if len(params.name.encode(errors="replace")) > MAX_NAME_BYTES:
+            problem = f"The name is too long. It has room for {MAX_NAME_BYTES} letters, and for fewer if they have accents or are not Latin."
+            raise ControlError(problem, None, Exit.USAGE)
         DataSources(daemon.home, load_config(daemon.home)).rename(params.name)
         await daemon.reload()
         return DeviceName(name=params.name)

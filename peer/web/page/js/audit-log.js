@@ -114,9 +114,8 @@ function describeContents(start, entries) {
 }
 
 function describeTimes(entries) {
-	const first = entries.map((x) => x.first_time).sort()[0];
-	const last = entries.map((x) => x.last_time).sort().at(-1);
-	return first === last ? `At ${first}. ` : `From ${first} to ${last}. `;
+	const times = entries.flatMap((x) => [x.first_time, x.last_time]).sort();
+	return times[0] === times.at(-1) ? `At ${times[0]}. ` : `From ${times[0]} to ${times.at(-1)}. `;
 }
 
 /** Name the columns that a task read on one day. Notices and a user's own script read none that Chinwag knows. */

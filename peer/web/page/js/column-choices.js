@@ -26,22 +26,28 @@ function findNamesake(dataset, name) {
 /** Return the choices for a request whose short form is `form`, if it reads `dataset`. */
 export function getColumnChoices(id, form, dataset) {
 	const key = `${id} ${dataset.id}`;
-	if (!allChoices.has(key)) allChoices.set(key, new ColumnChoices(key));
-	return Object.assign(allChoices.get(key), { names: [...form.targets, ...form.columns], targets: form.targets, dataset });
+	if (!allChoices.has(key)) allChoices.set(key, new ColumnChoices());
+	const choices = allChoices.get(key);
+	const registered = JSON.stringify(dataset.columns);
+	const columns = choices.registered === registered ? choices.dataset.columns : dataset.columns; // A preview may have found newer ones.
+	return Object.assign(choices, { key, registered, names: [...form.targets, ...form.columns], targets: form.targets, dataset: { ...dataset, columns } });
 }
 
 /** The methods take the daemon's latest preview as `known`, because the daemon decides about the columns that the owner has not touched. */
 class ColumnChoices {
-	constructor(key) {
-		this.key = key;
-		this.prefix = `column-${++lastFieldId}`;
-		this.chosen = new Map(); // The owner's own choices. Only these share a withheld column.
-		this.suggested = new Map();
+	prefix = `column-${++lastFieldId}`;
+	chosen = new Map(); // The owner's own choices. Only these share a withheld column.
+	suggested = new Map();
+
+	/** Forget the choices, once the daemon has stored them. */
+	forget() {
+		allChoices.delete(this.key);
 	}
 
-	/** Preselect local columns for names that the dataset lacks. Return true if any is new. */
-	suggest(entries) {
-		const added = Object.entries(entries).filter(([name]) => this.names.includes(name) && !findNamesake(this.dataset, name) && !this.suggested.has(name));
+	/** Preselect a preview's suggestions for the names that the file lacks. Return true if any is new. */
+	suggest({ suggested, missing, columns }) {
+		if (missing?.length) this.dataset.columns = columns;
+		const added = Object.entries(suggested).filter(([name]) => this.names.includes(name) && !findNamesake(this.dataset, name) && !this.suggested.has(name));
 		for (const [name, local] of added) this.suggested.set(name, local);
 		return added.length > 0;
 	}
@@ -50,7 +56,7 @@ class ColumnChoices {
 	find(name, known) {
 		if (this.chosen.has(name)) return this.chosen.get(name);
 		const mapped = Object.hasOwn(known.map ?? {}, name) && known.map[name];
-		const local = mapped || findNamesake(this.dataset, name) || this.suggested.get(name) || "";
+		const local = mapped || findNamesake(this.dataset, name) || this.suggested.get(name) || this.findOwn(name) || "";
 		return (known.withheld ? known.withheld.includes(name) : this.dataset.withheld.includes(local)) ? ABSENT : local;
 	}
 
@@ -69,8 +75,8 @@ class ColumnChoices {
 
 	/** Return the dataset's own column for a name, if it has one. */
 	findOwn(name) {
-		const others = [this.dataset.map[name], this.suggested.get(name)];
-		return findNamesake(this.dataset, name) || others.find((local) => this.dataset.withheld.includes(local));
+		const { columns, map, withheld } = this.dataset;
+		return findNamesake(this.dataset, name) || columns.find((local) => local === map[name]) || withheld.find((local) => local === this.suggested.get(name));
 	}
 
 	/** Return a [name, local name] pair for each column that the dataset has, and the request would not read. */
@@ -89,8 +95,9 @@ class ColumnChoices {
 		const value = this.find(name, known);
 		const own = findNamesake(dataset, name);
 		const mark = (local) => (dataset.withheld.includes(local) ? " (otherwise kept)" : "");
-		const others = dataset.columns.filter((local) => !own || (local !== own && (local === value || !this.names.includes(local))));
-		const mayLack = name !== this.targets[0] || value === ABSENT;
+		const candidates = [...new Set([...dataset.columns, value])].filter((local) => local && local !== ABSENT); // A value may be a constant.
+		const others = candidates.filter((local) => !own || (local !== own && (local === value || !this.names.includes(local))));
+		const mayLack = value === ABSENT || !(known.absent_targets?.includes(name) || (this.targets.length === 1 && name === this.targets[0]));
 		const options = [
 			own ? [own, `Share${mark(own)}`] : ["", known.absent_targets?.includes(name) ? "not in my table" : "Choose one"],
 			mayLack && [ABSENT, this.findOwn(name) ? KEEP_LABEL : "not in my table"],
@@ -108,7 +115,7 @@ class ColumnChoices {
 		const isPlain = (name) => this.find(name, known) === name && !this.chosen.has(name);
 		const fields = renderColumnFields(names, isPlain, (name) => this.renderChoice(name, known, onchange));
 		const kept = this.listKept(known).map(([, local]) => local);
-		const promise = kept.length > 0 && h("p", {}, `Kept on this device, also from all later requests: ${formatList(kept)}.`);
+		const promise = kept.length > 0 && h("p", {}, `Kept on this device: ${formatList(kept)}. Once you accept, that holds for all later requests too.`);
 		const cost = names.some((name) => [ABSENT, ""].includes(this.find(name, known))) && h("p", { class: "soft" }, ABSENCE_COST);
 		return h("fieldset", { class: "stack column-choices" }, h("legend", {}, "Your columns"), fields, promise, renderReaders(kept), cost);
 	}
@@ -133,7 +140,7 @@ function renderReader(reader, onChanged) {
 		const link = h("a", { href: reader.kind === "study" ? `#/studies/${reader.id}` : "#/sharing" }, `Stop taking part in ${reader.name}`);
 		return h("p", { class: "trouble" }, `${statement} It cannot do without. `, link);
 	}
-	const stop = actionButton(`Keep from ${reader.name} too`, "Saved.", () => addEntries(reader, reader.map).then(onChanged), { class: "button plain" });
+	const stop = actionButton(`Stop sharing this with ${reader.name}`, "Saved.", () => addEntries(reader, reader.map).then(onChanged), { class: "button plain" });
 	const caveat = h("p", { class: "soft" }, "What was sent cannot be recalled, and the change may need your approval.");
 	return h("div", {}, h("p", { class: "trouble" }, statement), caveat, h("div", { class: "acts" }, stop));
 }

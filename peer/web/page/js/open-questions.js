@@ -21,15 +21,15 @@ export function renderReview(study) {
 /** Render a doubt about the file of a task or study. */
 function renderDoubt({ work, doubt }) {
 	const id = `question-${++lastQuestionId}`;
-	const title = h("h2", {}, `${work.name} has a question about your file.`);
-	if (doubt.source) return h("div", { class: "letter stack" }, title, h("p", {}, doubt.statement), renderTableAnswers(id, doubt, refresh));
+	const renderCard = (...parts) => h("div", { class: "letter stack" }, h("h2", {}, `${work.name} has a question about your file.`), ...parts);
+	if (doubt.source) return renderCard(h("p", {}, doubt.statement), renderTableAnswers(id, doubt, refresh));
 	const question = createDoubtQuestions(id);
 	question.show([doubt]);
 	const save = () => {
 		if (!Object.keys(question.read()).length) throw new Error("Fill in every field of the answer.");
 		return addEntries(work, question.read());
 	};
-	return h("div", { class: "letter stack" }, title, question.element, h("div", {}, actionButton("Save the answer", "The answer was saved.", save)));
+	return renderCard(question.element, h("div", {}, actionButton("Save the answer", "The answer was saved.", save)));
 }
 
 export const renderStudyQuestions = (study) => listStudyDoubts(study).map(renderDoubt);

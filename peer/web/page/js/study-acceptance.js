@@ -103,7 +103,7 @@ export function renderAcceptForm(study, path, onColumns = () => {}) {
 	const columns = h("div");
 	let known = findDatasetOf(study.id) === dataset ? { map: findMappingOf(study.id), withheld: [] } : {};
 	let shownColumns;
-	choices.suggest({ ...dataset.map, ...known.map });
+	if (!known.map) choices.suggest({ suggested: dataset.map });
 
 	function showColumns(result = known) {
 		known = result;
@@ -145,9 +145,8 @@ export function renderAcceptForm(study, path, onColumns = () => {}) {
 		const body = { source, map: { ...map, ...spellings.read() }, share, optional: optional.checked };
 		if (review.checked !== study.is_reviewed) body.review = review.checked;
 		const { notes } = await post(`${path}/accept`, body);
-		acceptanceNotes.set(study.id, notes);
-		choices.chosen.clear();
-		if (study.source) acceptanceNotes.set(study.id, [`Your choices were saved at ${formatTime(Date.now() / 1000)}.`, ...notes]);
+		choices.forget();
+		acceptanceNotes.set(study.id, study.source ? [`Your choices were saved at ${formatTime(Date.now() / 1000)}.`, ...notes] : notes);
 		scrollTo(0, 0);
 		if (isInvitation) await offerStandingConsent(study.id, study.analyst);
 	}

@@ -14,7 +14,7 @@ import { h } from "./dom.js";
 import { createExampleChoice } from "./media-dataset.js";
 import { getMedium } from "./media-files.js";
 import { getRequestRecipients } from "./recipients.js";
-import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderTaskTitle, renderShortForm } from "./request-card.js";
+import { nameOwnColumns, renderAnswerButtons, renderLocalColumns, renderRequestCard, renderTaskTitle, renderShortForm } from "./request-card.js";
 import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
 import { refresh, state, updateState } from "./state.js";
 import { formatAgo, formatList, formatMoment, pluralize } from "./format.js";
@@ -103,7 +103,7 @@ async function loadPreview(card, { map } = {}) {
 	const chosen = choices?.read();
 	const params = { ...chosen, map: { ...chosen?.map, ...map }, source: getDataset(card)?.source };
 	const current = await preview(card.id, params);
-	if (choices?.suggest(current.suggested)) return loadPreview(card, { map });
+	if (choices?.suggest(current)) return loadPreview(card, { map });
 	if (!card.accepts_proposals || current.missing.length) return current;
 	// A failed comparison is ignored, because the preview reports the error.
 	const compare = (is_forced) => post(`/tasks/${card.id}/compare`, { ...params, is_forced, with_preview: true }).catch(() => null);
@@ -196,7 +196,7 @@ function renderOfferBody(card, result, onChosen) {
 		result.forecast && renderForecast(result.forecast),
 	);
 	const form = nameOwnColumns(card.form, getChoices(card)?.resolve(result));
-	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderParagraphs(result.carried ?? []), renderStandingExcess(card.id));
+	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderLocalColumns(card), renderParagraphs(result.carried ?? []), renderStandingExcess(card.id));
 	return [
 		renderTaskTitle(card),
 		h("div", { class: "halves-wide" }, terms, rows),
@@ -235,60 +235,30 @@ function renderRows(card, result, map) {
 const isRead = ({ used, map }, name) => used.includes(name) && map[name] !== ABSENT;
 
 function describeUndisclosed(card, result) {
-	const unread = result.columns.filter((name) => !isRead(result, name));
+	const unread = result.columns.filter((name) => !isRead(result, name) && !card.local_columns?.includes(name));
 	const isUncertain = result.error || result.absent_targets?.length, // The owner may yet map one of these columns.
 		exception = takesWeights(card) ? ", unless chosen as row weights" : "";
 	const columns = isUncertain || !unread.length ? "" : ` Not read: ${formatList(unread)}${exception}.`;
 	return `your file and its rows, apart from what can be worked out as described here.${columns}`;
 }
 
-export const renderPreview = (result) => {
-	const isSeen = (name) => isRead(result, name);
+/** Render the newest rows as the task would read them, with the notes on that reading. */
+export function renderPreview(result) {
+	const renderHeader = (name) => {
+		if (!isRead(result, name)) return h("th", { scope: "col", class: "unseen" }, h("s", {}, name), " ", h("small", {}, "not shared"));
+		return h("th", { scope: "col" }, name, " ", result.map[name] && h("small", {}, `your ${result.map[name]}`));
+	};
+	const renderCell = (cell, index) => {
+		const name = result.columns[index];
+		if (isRead(result, name)) return h("td", {}, cell || h("span", { class: "soft" }, "missing"));
+		return h("td", { class: "unseen" }, !result.used.includes(name) && h("s", {}, cell));
+	};
+	const rows = result.three.map((row) => h("tr", {}, row.map(renderCell)));
+	const table = h("table", { class: "peek" }, h("thead", {}, h("tr", {}, result.columns.map(renderHeader))), h("tbody", {}, rows));
 	return [
-		h(
-			"div",
-			{ class: "scroll", tabindex: 0, role: "region", "aria-label": "Your newest three rows" },
-			h(
-				"table",
-				{ class: "peek" },
-				h(
-					"thead",
-					{},
-					h(
-						"tr",
-						{},
-						result.columns.map((name) =>
-							h(
-								"th",
-								{ scope: "col", class: !isSeen(name) && "unseen" },
-								isSeen(name) ? name : h("s", {}, name),
-								" ",
-								!isSeen(name) ? h("small", {}, "not read") : result.map[name] && h("small", {}, `your ${result.map[name]}`),
-							),
-						),
-					),
-				),
-				h(
-					"tbody",
-					{},
-					result.three.map((row) =>
-						h(
-							"tr",
-							{},
-							row.map((cell, k) =>
-								h(
-									"td",
-									{ class: !isSeen(result.columns[k]) && "unseen" },
-									isSeen(result.columns[k]) ? cell || h("span", { class: "soft" }, "missing") : !result.used.includes(result.columns[k]) && h("s", {}, cell),
-								),
-							),
-						),
-					),
-				),
-			),
-		),
+		h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Your newest three rows" }, table),
 		h("p", { class: "soft" }, "Your newest three rows, as the task would see them."),
 		result.proposal && renderProposal(result.proposal),
 		result.notes?.map((note) => h("p", { class: "soft" }, note)),
 	];
-};
+}

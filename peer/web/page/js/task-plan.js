@@ -6,7 +6,7 @@ import { renderField, renderFold, renderParagraphs, UPDATE_POLICIES, UPDATE_POLI
 import { h } from "./dom.js";
 import { capitalize, formatList } from "./format.js";
 import { isNetwork } from "./model-api.js";
-import { renderShortForm } from "./request-card.js";
+import { renderLocalColumns, renderShortForm } from "./request-card.js";
 import { state } from "./state.js";
 
 const MAX_EXPECTED = 63; // A card names at most 64 devices, including its author.
@@ -36,13 +36,11 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 	function show(plan) {
 		const focused = [element, controls].some((part) => part.contains(document.activeElement)) && document.activeElement.id;
 		const confirm = { id: "confirm-open", type: "checkbox", checked: isConfirmed, onchange: (e) => (isConfirmed = e.target.checked) };
-		const isOpen = controls.querySelector("details")?.open;
 		preview.hidden = false;
 		if (JSON.stringify(plan) === JSON.stringify(shown)) return; // Replacing the controls would lose a click in progress.
 		shown = plan;
 		onPlan(plan);
 		controls.replaceChildren(renderChoices(plan, choose));
-		controls.querySelector("details")?.toggleAttribute("open", Boolean(isOpen));
 		preview.replaceChildren(
 			renderCardPreview(plan, dataset),
 			needsConfirmation(plan) ? renderOption(confirm, "I understand that the others can read this device’s sums.") : "",
@@ -141,6 +139,7 @@ function renderCardPreview(plan, dataset) {
 		{},
 		h("h2", {}, "What you and the others agree to"),
 		isAgreedAlready(plan) ? [h("p", {}, reminder), renderFold("The full terms", form, openReason)] : [form, openReason],
+		renderLocalColumns(plan.card),
 		h("p", { class: "soft" }, "Everyone in the network sees the names of the columns, classes and categories."),
 		renderParagraphs(plan.warnings, "trouble"),
 		plan.forecast && renderForecast(plan.forecast),

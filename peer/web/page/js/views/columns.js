@@ -14,7 +14,7 @@ async function renderForm(card, reload) {
 	const choices = getColumnChoices(`repair ${card.id}`, card.form, findDatasetOf(card.id));
 	const loadPreview = ({ map } = {}) => preview(card.id, { ...choices.read(), map: { ...choices.read().map, ...map } });
 	const result = await loadPreview();
-	if (choices.suggest(result.suggested)) return renderForm(card, reload);
+	if (choices.suggest(result)) return renderForm(card, reload);
 	if (result.error && !needsMapping(result) && !choices.chosen.size) return [h("p", {}, result.error), result.next && renderAction({ command: result.next })];
 	// The mapping in use may name a column that the file has lost.
 	const inUse = Object.entries(findMappingOf(card.id)).filter(([name]) => !result.missing.includes(name));
@@ -23,7 +23,7 @@ async function renderForm(card, reload) {
 	const save = async () => {
 		choices.check(result.missing, known);
 		await accept(card.id, { ...choices.read(), map: { ...choices.read().map, ...values } });
-		choices.chosen.clear();
+		choices.forget();
 		location.hash = "#/";
 	};
 	return [choices.render(known, reload), renderMapping(result, values, loadPreview, renderPreview), actionButton("Use these columns", "The file is read again.", save)];

@@ -167,14 +167,13 @@ function renderChanges(study, path) {
 			notes,
 			actionButton(label, "Done.", () => post(`${path}/${verb}`)),
 		);
-	// The form reads the file, so it is made only when it is opened. It stays open when the choice of a dataset redraws it.
+	// The form reads the file, so it is made only when it is opened.
 	const form = h("div");
 	const ontoggle = ({ target }) => {
 		form.replaceChildren(target.open ? renderAcceptForm(study, path) : "");
 	};
-	const isOpen = document.getElementById("study-changes")?.open;
 	return [
-		h("details", { id: "study-changes", open: isOpen, ontoggle }, h("summary", {}, study.source ? "Change the file or the options" : study.decision === "left" ? "Take part after all" : "Contribute rows"), form),
+		h("details", { ontoggle }, h("summary", {}, study.source ? "Change the file or the options" : study.decision === "left" ? "Take part after all" : "Contribute rows"), form),
 		study.source && renderExit("Leave the study", "This device answers no further questions. Earlier answers cannot be recalled.", "leave", renderRemainingConsent(study.analyst)),
 		study.is_analyst && renderExit("Close the study", "No further questions can be asked. Every device keeps the log.", "close"),
 	];
