@@ -155,7 +155,7 @@ def clinics(windows, tmp_path_factory):
 def test_network_is_preselected_for_a_gain_and_the_author_can_overrule_it(clinics):
     page = clinics.draft("sepsis")
     assert page.get_by_label("A neural network learns more").is_checked()
-    clinics.window.wait_for_text("On this file, the network reaches")
+    clinics.window.wait_for_text("On this file, the neural network reaches")
     clinics.audit("model-question")
     with page.expect_response(lambda response: "/tasks/plan" in response.url) as planned:
         page.get_by_label("A linear model reveals least").check()

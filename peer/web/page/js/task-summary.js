@@ -145,7 +145,7 @@ function describeMetric(task, result, mark) {
 const describeBaseline = ({ scores }) =>
 	scores.baseline.accuracy
 		? `Always giving the most frequent answer gets ${formatScore(scores.baseline.accuracy.value)} of 100.`
-		: `Always answering with the average of the training rows scores ${formatR2(scores.baseline.r2.value ?? 0)}.`;
+		: `Always answering with the average of the training rows would be off by ${formatAmount(+(scores.baseline.mae.value ?? 0).toPrecision(2))}.`;
 
 /** Describe how many devices and rows the score is based on. `noun` is the word for one row. */
 export function describeScoreBasis(task, noun = "row") {
