@@ -170,6 +170,7 @@ class Card(ResponseModel, frozen=True):
     model: str
     alpha: float
     definitions: TaskDefinitions | UnsetType = UNSET
+    local_columns: list[str] | UnsetType = UNSET
 
 
 class Report(ResponseModel, frozen=True):

@@ -63,11 +63,13 @@ function renderFilePrediction(route, disclosure) {
 export function renderModelDownload(task) {
 	const format = createSelect("format", FORMATS.filter(([name]) => name !== (isBoosted(task.model) ? "skops" : "lightgbm"))),
 		target = createSelect("export-target", listTargets(task).map((name) => [name, name]));
+	const warning = h("p", { class: "trouble", role: "status" });
+	const save = async () => (warning.textContent = (await downloadModel(task, format.value, target.value)).warning ?? "");
 	return renderSection(
 		"Use the model elsewhere",
 		target.length > 0 && renderField("Target", target),
 		renderField("File format", format),
 		task.serving.use !== "shared" && h("p", {}, "You get the shared model, unless you have chosen another under Learning. That one may reveal your rows to whoever you give it to."),
-		h("div", {}, actionButton("Download the model", "The model was saved.", () => downloadModel(task, format.value, target.value), { class: "button plain" })),
+		h("div", {}, actionButton("Download the model", "The model was saved.", save, { class: "button plain" }), warning),
 	);
 }

@@ -63,8 +63,6 @@ export function renderShortForm(form, dataset, ...moreDetails) {
 	return [entries, renderDetails(form, ...moreDetails)];
 }
 
-export const renderLocalColumns = ({ local_columns: names }) => names?.length > 0 && h("p", {}, `Read only on this device, and never sent: ${names.join(", ")}.`);
-
 /** Return true if this device created the task. */
 export const isOwnTask = (card) => card.author === state.status.peer;
 

@@ -55,6 +55,8 @@ function createForm(profile, definitions, onCreated) {
 			used = columns.read(model.select.value, options.extra_targets),
 			question = truncate(about.value.trim(), MAX_ABOUT),
 			card = model.apply({ ...rareClasses.apply(profile.card), columns: used, name: truncate(name.value.trim(), MAX_NAME) || chooseName(profile.target), about: question });
+		const localColumns = card.local_columns?.filter((each) => ![local.read().split_by, ...options.extra_targets].includes(each));
+		card.local_columns = localColumns?.length ? localColumns : undefined;
 		if (!model.select.value) options.shared_model = modelQuestion.read();
 		return { ...options, noise: noise.read(used.map(getOrigin)), card: { ...card, ...settings.read(model.getFamily()), ...requirements.read() } };
 	}

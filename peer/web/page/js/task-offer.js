@@ -14,7 +14,7 @@ import { h } from "./dom.js";
 import { createExampleChoice } from "./media-dataset.js";
 import { getMedium } from "./media-files.js";
 import { getRequestRecipients } from "./recipients.js";
-import { nameOwnColumns, renderAnswerButtons, renderLocalColumns, renderRequestCard, renderTaskTitle, renderShortForm } from "./request-card.js";
+import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderTaskTitle, renderShortForm } from "./request-card.js";
 import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
 import { refresh, state, updateState } from "./state.js";
 import { formatAgo, formatList, formatMoment, pluralize } from "./format.js";
@@ -196,7 +196,7 @@ function renderOfferBody(card, result, onChosen) {
 		result.forecast && renderForecast(result.forecast),
 	);
 	const form = nameOwnColumns(card.form, getChoices(card)?.resolve(result));
-	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderLocalColumns(card), renderParagraphs(result.carried ?? []), renderStandingExcess(card.id));
+	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderParagraphs(result.carried ?? []), renderStandingExcess(card.id));
 	return [
 		renderTaskTitle(card),
 		h("div", { class: "halves-wide" }, terms, rows),

@@ -6,7 +6,7 @@ import { renderField, renderFold, renderParagraphs, UPDATE_POLICIES, UPDATE_POLI
 import { h } from "./dom.js";
 import { capitalize, formatList } from "./format.js";
 import { isNetwork } from "./model-api.js";
-import { renderLocalColumns, renderShortForm } from "./request-card.js";
+import { renderShortForm } from "./request-card.js";
 import { state } from "./state.js";
 
 const MAX_EXPECTED = 63; // A card names at most 64 devices, including its author.
@@ -139,7 +139,6 @@ function renderCardPreview(plan, dataset) {
 		{},
 		h("h2", {}, "What you and the others agree to"),
 		isAgreedAlready(plan) ? [h("p", {}, reminder), renderFold("The full terms", form, openReason)] : [form, openReason],
-		renderLocalColumns(plan.card),
 		h("p", { class: "soft" }, "Everyone in the network sees the names of the columns, classes and categories."),
 		renderParagraphs(plan.warnings, "trouble"),
 		plan.forecast && renderForecast(plan.forecast),
