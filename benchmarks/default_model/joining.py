@@ -62,7 +62,10 @@ def score_variants(
     scores = {}
     for name in names:
         tested = zip(sites, trial.tests, strict=True)
-        parts = [Predictions.from_model(site.get(name), test) for site, test in tested]
+        parts = [
+            Predictions.from_model(site.get(name, local_columns=tuple(test.local_values)), test)
+            for site, test in tested
+        ]
         scores[prefix + name] = score(trial, parts)
     return scores
 

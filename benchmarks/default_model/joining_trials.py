@@ -353,8 +353,9 @@ def _train(
                 column["is_gappy"] = "texts" not in column
         schema = msgspec.convert({"name": "trial", **card}, NewTask)
         task = build_task(schema, TaskOptions(), NETWORK, now=0).task
-        splits = [load_split(task, {"source": path}) for path in paths[:-1]]
-        new_rows = read_rows(task, paths[-1], {}, allow_missing=True)
+        local = task.local_columns or ()
+        splits = [load_split(task, {"source": path, "local_columns": local}) for path in paths[:-1]]
+        new_rows = read_rows(task, paths[-1], {}, allow_missing=True, local_columns=local)
     sites = [split.train for split in splits]
     shared = train_securely(task, sites)
     files = RawFiles(frames, [test])

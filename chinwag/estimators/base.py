@@ -30,6 +30,7 @@ from peer.learning.export.formats import (
     EXPORT_FORMATS,
     can_reveal_rows,
     list_encoded_inputs,
+    prepare_export,
     serialize_model,
 )
 from peer.learning.export.to_sklearn import UNLISTED_CATEGORY
@@ -64,7 +65,7 @@ from .backend_interface import (
     TrainingResult,
 )
 from .differential_privacy import add_epsilon, clip_to_ranges, fit_with_noise
-from .input_validation import InputValidationMixin, validate_sample_weight
+from .input_validation import InputValidationMixin, build_model_inputs, validate_sample_weight
 from .multi_model_task_builder import add_clusters, find_target_task
 from .multi_target_fit import fit_targets
 from .notebook_display import is_notebook, render_summary, update_progress_line
@@ -211,7 +212,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             raise ValueError(
                 f"export writes a built-in model to a file ending in {forms}, not {self._name()} to {path}"
             )
-        model = models[target or 0]
+        model, warning = prepare_export(models[target or 0], form)
         reader = getattr(self, "_reader", None)
         card = model.describe()
         if model.task.name == inmemory.NAME and not model.task.has_private_sums:
@@ -228,6 +229,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         # A model from `load_model` comes from the home folder, which is private.
         is_private = can_reveal_rows(model) and hasattr(self, "_raw_encoder")
         writer.write({Path(path): content}, is_private=is_private)
+        if warning is not None:
+            warn_caller(warning, UserWarning)
         encoded = [
             *list_encoded_inputs(model.task, form),
             *(reader.number_forms or () if reader and form in FOREIGN_FORMATS else ()),
@@ -282,6 +285,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         If training simulated one peer per site, each row is passed to the model of its site.
         """
         column = pop_site_column(X, getattr(self, "_site_column", None))[1]
+        frame = X
         X = self._validate_for_predict(X)
         sites = choose_sites(column, groups, len(X))
         if (
@@ -295,7 +299,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             )
         has_several = hasattr(self, "target_models_")
         results = [
-            getattr(model, method)(X) for model in getattr(self, "target_models_", [self.model_])
+            getattr(model, method)(build_model_inputs(model, X, frame))
+            for model in getattr(self, "target_models_", [self.model_])
         ]
         for site, models in getattr(self, "site_models_", {}).items() if sites is not None else ():
             for result, model in zip(results, models if has_several else [models], strict=True):

@@ -45,7 +45,7 @@ from protocol.model_registry import KINDS
 from .base import BaseGossipEstimator, TaskLookup, supports_partial_fit
 from .daemon_backend import TaskNetwork
 from .decision_thresholds import add_decision_rule, check_decision_rule
-from .input_validation import validate_sample_weight
+from .input_validation import build_model_inputs, read_local_values, validate_sample_weight
 from .multi_model_task_builder import has_several_targets, match_labels, score_known_labels
 from .rare_labels import skip_rare_labels
 
@@ -106,14 +106,17 @@ class _SupervisedEstimator(BaseGossipEstimator):
             Records whose `contributions`, by column name, add up to `value` minus `average`. For a
             classifier, their `scale` is the log-odds of the predicted class `label`.
         """
-        rows = self._validate_for_predict(X)
+        rows = build_model_inputs(self.model_, self._validate_for_predict(X), X)
         has_site_models = getattr(self, "site_models_", None) and self._get_variant() != "shared"
         if self._has_custom_estimator() or has_site_models:
             raise ValueError("explain needs a built-in model that is the same for all sites")
         run = PredictionRun(self._build_predictor(), RefusedRows())
         features = self._encode_for_predict(reference, run)
+        local_values = read_local_values(self.model_, reference)
         try:
-            explainer = Explainer(self.model_, Rows(features, np.zeros(len(features))))
+            explainer = Explainer(
+                self.model_, Rows(features, np.zeros(len(features)), local_values=local_values)
+            )
         except DataError as error:
             raise ValueError(error.sentence) from None
         return [explainer.explain(row) for row in rows]

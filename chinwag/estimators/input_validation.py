@@ -17,9 +17,11 @@ from peer.learning.errors import DataError
 from peer.learning.fitted_models import Model
 from peer.learning.input_limits import find_input_limits
 from peer.learning.stats.sufficient_statistics import Floats
+from peer.tabular.encoding.local_values import hash_local_values
 from peer.tabular.encoding.training_reading import inherit_reading
 from peer.tabular.io.memory_source import MemorySource
 from peer.tabular.io.table import read_table
+from peer.tabular.mapping.column_names import fold_name
 from peer.tabular.profiling.column_format_detector import find_column_codes
 from peer.tabular.profiling.column_types import IDENTIFIER_NAME, accepts_encoded_features
 from peer.tabular.profiling.outliers import find_column_outliers
@@ -61,6 +63,21 @@ def validate_sample_weight(sample_weight: Any, n_rows: int) -> Floats:
     if not weights.any():
         raise ValueError("Sample weights must contain at least one non-zero number.")
     return weights
+
+
+def read_local_values(model: Model, X: Any) -> dict[str, Floats]:
+    """Return the hashed values of the local columns that both a model and a data frame have."""
+    names = list(map(fold_name, model.local_columns))
+    labels = [label for label in getattr(X, "columns", ()) if fold_name(str(label)) in names]
+    columns = [_to_cells(X[label]) for label in labels]
+    return hash_local_values(model.local_columns, list(map(str, labels)), columns) if labels else {}
+
+
+def build_model_inputs(model: Any, features: Floats, X: Any) -> Floats:
+    """Return the `features` of X with its local columns. Only a loaded model can have any."""
+    if not isinstance(model, Model):
+        return features
+    return model.build_inputs(features, read_local_values(model, X))
 
 
 class UnpredictableRows(ValueError):

@@ -23,7 +23,7 @@ class ScoredFile(NamedTuple):
     """The labelled `rows` that have a prediction, and the number of those that have none.
 
     With a target, `rows.X` is only a hash of each row's features, so that a long file fits into
-    memory. A random `sample` of them keeps its features.
+    memory. A random `sample` of them keeps the model's inputs.
     """
 
     rows: Rows
@@ -65,7 +65,7 @@ def predict_labelled_file(
     for block, X, [output] in run.predict_blocks(reader):
         features.append(X if target is None else hash_features(task, X)[:, None])
         outputs.append(output)
-        sampler.add(X)
+        sampler.add(output.inputs)
         if target is not None:
             target.add(block)
     is_answered = np.concatenate([each.is_answered for each in outputs])
@@ -88,6 +88,8 @@ def predict_labelled_file(
     blocks = [each.probabilities for each in outputs if each.probabilities is not None]
     probabilities = np.concatenate(blocks)[is_scored] if blocks else None
     n_refused = int(is_labelled.sum()) - len(rows)
-    sample = Rows(sampler.X, y[sampler.positions])
+    X, hashes = np.hsplit(sampler.X, [len(task.columns)])
+    local_values = dict(zip(predictor.local_columns, hashes.T, strict=True))
+    sample = Rows(X, y[sampler.positions], local_values=local_values)
     sample = sample.take(np.flatnonzero(is_scored[sampler.positions]))
     return ScoredFile(rows, Predictions(rows.y, values, probabilities), n_refused, sample)

@@ -5,7 +5,7 @@ network.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -354,13 +354,20 @@ def open_model_servers(
     Raise DataError if there are no labels. Unless `may_replace` is true, the shared model of a task
     with clusters is served however badly it fits.
     """
+    from protocol.cards.local_columns import list_local_columns
     from protocol.cards.multi_model_tasks import list_target_tasks
 
+    from ..home.local_columns import list_allowed_columns
     from ..learning.errors import DataError
     from ..worker.jobs import fit_local_model
     from ..worker.serving import ModelServer, get_target_serving
+    from .task_lookup import decode_built_in_tasks
 
-    split, servers = load_own_split(home, stored.task_id, stored.task, stored.table), []
+    names = list_local_columns(stored.task, decode_built_in_tasks(stored.saved))
+    allowed = list_allowed_columns(home, stored.table, names)
+    serving = {**serving, "local_columns": allowed} if allowed else serving
+    split = load_own_split(home, stored.task_id, stored.task, stored.table, allowed)
+    servers = []
     for model in stored.per_target or [stored.model]:
         index = [each.target.name for each in list_target_tasks(stored.task)].index(
             model.task.target.name
@@ -400,7 +407,9 @@ def _add_newer_classes(stored: _SharedResult) -> _SharedResult:
     return replace(stored, task_id=newest_id, task=newest, statistics=total.statistics, total=total)
 
 
-def load_own_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) -> DatasetSplit:
+def load_own_split(
+    home: Path, task_id: TaskId, task: Task, table: TaskTable, local_columns: Sequence[str] = ()
+) -> DatasetSplit:
     """Read and split the task's dataset as the daemon does."""
     from ..daemon.data_sources import build_open_settings
     from ..home.config import Home, load_identity
@@ -422,6 +431,7 @@ def load_own_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) ->
         raise DataError(f"This device has no rows of its own for {task.name}.", remedy)
     try:
         settings = build_open_settings(table, load_identity(Home(home)).peer, task_id, home)
+        settings["local_columns"] = local_columns
         return load_split(task, {**settings, "source": restore_header(home, settings["source"])})
     except DataError as error:
         raise DataError(

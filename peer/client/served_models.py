@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from protocol.cards.local_columns import list_local_columns
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
@@ -19,6 +20,7 @@ from ..core.tasks.owner_decision import OwnerDecision
 from ..core.tasks.revisions import TaskLineage
 from ..daemon.data_sources import build_open_settings
 from ..home.config import Home, TaskTable, load_identity
+from ..home.local_columns import list_allowed_columns
 from ..home.served_files import Basis, RowsVersion, ServedFile, ServedIndex, hash_shared_model
 from ..learning.embeddings import find_embedding
 from ..local_api.api_client import Control
@@ -26,6 +28,7 @@ from ..text.errors import ControlError
 from ..worker.requests import RenewModel
 from ..worker.served_model import ServedModel, read_served_model
 from . import routes
+from .task_lookup import decode_built_in_tasks
 
 
 class ServedTask(NamedTuple):
@@ -42,8 +45,14 @@ class ServedTask(NamedTuple):
     version: int | None = None
     epoch: int | None = None
 
-    def observe_basis(self) -> Basis:
-        serving = Serving(**self.table.serving)
+    @property
+    def local_columns(self) -> tuple[str, ...]:
+        return list_local_columns(self.task, decode_built_in_tasks(self.saved))
+
+    def observe_basis(self, home: Path) -> Basis:
+        names = self.local_columns if self.table.variant == "auto" else ()
+        allowed = list_allowed_columns(home, self.table, names)
+        serving = Serving(**self.table.serving, local_columns=allowed)
         digest = serving.add_rules_version(hash_shared_model(self.arrays))
         return Basis(serving, RowsVersion.observe(self.table), digest, self.version)
 
@@ -51,7 +60,7 @@ class ServedTask(NamedTuple):
 def obtain_served_model(home: Path, wanted: ServedTask) -> tuple[ServedModel, ServedIndex]:
     """Return a task's stored model and its index, after renewing it if that is due."""
     file = ServedFile(home, wanted.task_id)
-    basis = wanted.observe_basis()
+    basis = wanted.observe_basis(home)
     index = file.read_index()
     is_current = index is not None and index.basis == basis and index.problem is None
     if is_current or _ask_daemon(home, wanted):
@@ -65,6 +74,7 @@ def obtain_served_model(home: Path, wanted: ServedTask) -> tuple[ServedModel, Se
     first_revision = [wanted.task_id, *TaskLineage(wanted.saved).list_former(wanted.task_id)][-1]
     peer = load_identity(Home(home)).peer
     settings = build_open_settings(wanted.table, peer, first_revision, home)
+    settings["local_columns"] = wanted.local_columns
     job = RenewModel(wanted.saved.tasks[wanted.task_id].card, basis, settings, epoch=wanted.epoch)
     return renew_model(home, wanted.task_id, job, wanted.arrays)
 

@@ -6,6 +6,7 @@ import math
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,19 +18,24 @@ from protocol.cards.tasks import Task
 from ..daemon.model_update_times import ModelUpdateTimes
 from ..home.config import ConfigError
 from ..home.datasets import DatasetRegistry
+from ..home.served_files import ServedFile
 from ..learning.encoded_dataset import InputConventions, OwnValues, Rows
 from ..learning.errors import DataError
 from ..learning.explanations import Explainer, check_explainable
 from ..learning.export.formats import read_missing_words, read_number_formats
-from ..learning.fitted_models import Classifier
+from ..learning.fitted_models import Classifier, Model
 from ..learning.holdout import Hashes, hash_columns
+from ..learning.importance import compute_importance
 from ..learning.metrics import get_positive_class
 from ..learning.stats.sufficient_statistics import Floats, get_clipping_bounds
 from ..learning.validation import list_odds_ratios, validate_risks
+from ..schemas.task_headline import summarize_export
 from ..tabular.dates.date_coverage import DateRange
 from ..text.errors import ControlError, Exit
+from ..worker.dataset_split import DatasetSplit
 from ..worker.predictor import Predictor
 from ..worker.remembered_headers import restore_header
+from ..worker.served_model import read_served_model
 from .models import ExportedModel, StoredModel, load_own_split, load_stored_model
 
 CHANCE_DEVIATIONS = 3.0
@@ -73,7 +79,9 @@ def load_explainer(home: Path, loaded: StoredModel | ExportedModel) -> Explainer
             Exit.USAGE,
         )
     check_explainable(loaded.task)
-    split = load_own_split(home, loaded.task_id, loaded.task, loaded.table)
+    split = load_own_split(
+        home, loaded.task_id, loaded.task, loaded.table, loaded.model.local_columns
+    )
     return Explainer(loaded.model, split.train)
 
 
@@ -150,27 +158,51 @@ def count_training_rows(
     return n_matches if n_matches > n_expected + CHANCE_DEVIATIONS * math.sqrt(n_expected) else 0
 
 
-def describe_risk_model(home: Path, stored: StoredModel) -> dict[str, Any]:
-    """Return the model card's fields for a two-class model: its odds ratios, and its validation on
-    this device's held-out rows.
+def describe_test_results(home: Path, stored: StoredModel, *, is_training: bool) -> dict[str, Any]:
+    """Return the model card's fields that rest on this device's test rows. They describe
+    `stored.model`, whichever variant the device serves.
 
-    The validation is left out if the rows cannot be read, or if the task is private, because it is
-    exact.
+    They are left out if the rows cannot be read, or if the task is private, because they are exact.
     """
+    from ..worker.jobs import fit_local_model
+    from ..worker.serving import ModelServer
+
     model = stored.model
-    if not isinstance(model, Classifier) or len(model.task.target.classes) != 2:
-        return {}
     split = None
     if stored.task.epsilon is None and not stored.per_target:
         with suppress(DataError):
-            split = load_own_split(home, stored.task_id, stored.task, stored.table)
+            split = load_own_split(
+                home, stored.task_id, stored.task, stored.table, model.local_columns
+            )
+    fields = _describe_risk_model(model, split)
+    if split is None or not split.train or not split.test:
+        return fields
+    served = read_served_model(ServedFile(home, stored.task_id), stored.task)
+    local = None if served is None else served.first.baseline
+    server = ModelServer(split, partial(fit_local_model, stored.task), local)
+    assessment = server.assess_export(model, stored.table.serving)
+    headline = summarize_export(assessment, stored.variant, is_training=is_training)
+    fields["verdict"] = headline.list_lines()
+    names = {"now": "shared", "alone": "local", "baseline": "baseline"}
+    metric = str(stored.metric)
+    fields["scores"] = {key: assessment.scores[name][metric].value for key, name in names.items()}
+    importance = compute_importance(model, split.test)
+    return fields | importance.describe() if importance else fields
+
+
+def _describe_risk_model(model: Model, split: DatasetSplit | None) -> dict[str, Any]:
+    """Return a two-class model's odds ratios, and its validation if there are test rows."""
+    if not isinstance(model, Classifier) or len(model.task.target.classes) != 2:
+        return {}
     positive = 1 if split is None else get_positive_class(model, split.train.y)
     fields: dict[str, Any] = {
         "positive": model.task.target.classes[positive],
         "odds_ratios": list_odds_ratios(model, positive),
     }
     if split is not None and len(split.test):
-        risks = model.predict_proba(split.test.X)[:, positive]
+        risks = model.predict_proba(model.build_inputs(split.test.X, split.test.local_values))[
+            :, positive
+        ]
         fields["validation"] = validate_risks(split.test.y == positive, risks).describe()
     return fields
 

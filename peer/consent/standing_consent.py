@@ -99,6 +99,7 @@ _KNOWN_TASK_FIELDS: Final = frozenset(
         "min_version",
         "prunes_clusters",
         "has_adaptive_clipping",
+        "local_columns",
         "wait_for_absent",
         "forecast",
     }

@@ -25,12 +25,15 @@ REFUSAL: Final = "The row has no input, or a value that is unreadable or unlike 
 
 
 class Serving(Struct, frozen=True):
-    """The model variant with which the owner predicts, and its decision rule."""
+    """The model variant with which the owner predicts, and its decision rule. `auto` may read the
+    `local_columns`, which the card names and the owner does not withhold.
+    """
 
     use: str = "shared"
     class_weight: str = "none"
     threshold: float = 0.5
     positive: str | None = None
+    local_columns: tuple[str, ...] = ()
 
     def is_plain(self, task: Task) -> bool:
         """Return True if the served model is the shared one, whatever this device's rows are."""
@@ -97,6 +100,7 @@ class FormField(Struct, frozen=True, kw_only=True):
     is_whole: bool = False
     texts: list[str] = []
     kind: str
+    is_local: bool = False
 
 
 class InputForm(JobResult, frozen=True):
@@ -237,11 +241,12 @@ class CompareVariants(ModelQuery[VariantsCompared], frozen=True):
 
 
 class ModelExported(JobResult, frozen=True):
-    """The model variant that was written."""
+    """The model variant that was written, and a `warning` if it has local columns."""
 
     variant: str
     epoch: int | None = None
     model_version: int | UnsetType = UNSET
+    warning: str | UnsetType = UNSET
 
 
 class ExportModel(ModelQuery[ModelExported], frozen=True):

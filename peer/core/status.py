@@ -77,7 +77,7 @@ from .tasks.reporting.participation_status import (
 )
 from .tasks.reporting.shortage_advice import ShortageAdvisor
 from .tasks.reporting.status_fields import TaskStatus
-from .tasks.reporting.summary import build_empty_status
+from .tasks.reporting.summary import add_local_columns, build_empty_status
 from .tasks.serving.history_status import describe_history, list_history_messages
 from .tasks.serving.served_record import Origin
 from .tasks.serving.served_recorder import ServedRecorder
@@ -348,6 +348,10 @@ class StatusReporter:
             description["is_closed"] = known.task_id in self._table.closed
             if self._exchanges.secagg.ledger.open_revisions.keeps_own_rows(known.task_id):
                 description |= {"removal": FROZEN_REMOVAL, "has_frozen_rows": True}
+            original = self._table.get(TaskId(bytes.fromhex(description["original_id"])))
+            if original is not None and original is not known:
+                # An amended card lacks the local columns of the author's card, which still apply.
+                add_local_columns(description, original.describe().get("local_columns", ()))
             descriptions.append(description)
         return descriptions
 

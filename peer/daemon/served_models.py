@@ -53,6 +53,7 @@ class ServingInputs(NamedTuple):
     of its file unread. `run` numbers the gossip training behind the arrays. A new run begins when
     rows are withdrawn. `final_round` counts the exchanges of a gossip training that has ended, and
     `is_training` is True while one is under way. `version` names the arrays of a kept model.
+    The served model may read the `local_columns`.
     """
 
     card: bytes
@@ -67,6 +68,11 @@ class ServingInputs(NamedTuple):
     version: int | None = None
     has_ended: bool = False
     epoch: int | None = None
+    local_columns: tuple[str, ...] = ()
+
+    @property
+    def serving(self) -> Serving:
+        return Serving(**self.table.serving, local_columns=self.local_columns)
 
 
 class _Read(NamedTuple):
@@ -259,7 +265,7 @@ class ServedModels:
 def _plan_renewal(state: _TaskState, inputs: ServingInputs) -> RenewModel:
     """Return the job that would store the present model, with the trainer's rows if they apply."""
     rows = RowsVersion.observe(inputs.table)
-    serving = Serving(**inputs.table.serving)
+    serving = inputs.serving
     digest = serving.add_rules_version(state.hash_model(inputs.arrays))
     basis = Basis(serving, rows, digest, inputs.version)
     is_final = inputs.has_ended and serving.use != "shared"
@@ -280,5 +286,5 @@ def _is_still_valid(index: ServedIndex | None, inputs: ServingInputs | None) -> 
     if index is None or inputs is None:
         return False
     rows = RowsVersion.observe(inputs.table)
-    basis = Basis(Serving(**inputs.table.serving), rows, index.basis.model, inputs.version)
+    basis = Basis(inputs.serving, rows, index.basis.model, inputs.version)
     return basis.has_settings_of(index.basis) and rows.stamp in (None, index.basis.rows.stamp)

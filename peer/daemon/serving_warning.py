@@ -72,12 +72,12 @@ def add_threshold_warning(status: dict[str, Any], classes: Sequence[str]) -> dic
 
 
 def add_stored_model_facts(status: dict[str, Any], models: ServedModels) -> dict[str, Any]:
-    """Return a task's entry in `GET /status`, with the importance of the served model's columns."""
+    """Return a task's entry in `GET /status`, with the facts about the served model's columns."""
     task_id = TaskId(bytes.fromhex(status.get("served_id") or status["id"]))
     index = models.get_file(task_id).read_index()
-    if index is None or not index.importance:
-        return status
-    return status | index.importance.describe()
+    if index is not None and index.local_columns:
+        status = status | {"local_columns": index.local_columns}
+    return status | index.importance.describe() if index and index.importance else status
 
 
 def add_stored_model_notices(

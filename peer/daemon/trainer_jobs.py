@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
+from protocol.cards.local_columns import list_local_columns
 from protocol.tensors import Arrays
 
 from ..core.events import (
@@ -43,6 +44,7 @@ from ..core.tasks.serving.model_history import KeptModel
 from ..core.tasks.serving.serving_revision import find_serving_revision
 from ..home.config import Home, TaskTable
 from ..home.datasets import DatasetRegistry
+from ..home.local_columns import list_allowed_columns
 from ..home.served_files import RowsVersion, ServedIndex, describe_fallback
 from ..home.uploads import is_upload
 from ..learning.embeddings import find_embedding
@@ -294,8 +296,12 @@ class TrainerJobs:
         version = None if kept is None else kept.version
         if index is not None and index.basis.version != version:
             index = None  # A hold has begun or ended during the renewal.
-        choice = self._sources.table(task, self.find_name(task)).serving
-        serving = Serving(**(choice | {"use": "shared"} if is_replaced else choice))
+        table = self._sources.table(task, self.find_name(task))
+        choice = table.serving | {"use": "shared"} if is_replaced else table.serving
+        # An answer that leaves this device must not depend on the values of local columns.
+        is_private = not (is_published or is_replaced)
+        local_columns = self._list_served_columns(task, table) if is_private else ()
+        serving = Serving(**choice, local_columns=local_columns)
         origin = self._find_origin(task, None if is_replaced else index)
         if is_outgoing and serving.use == "shared" and not origin.is_joint and self._has_members():
             return None
@@ -382,7 +388,15 @@ class TrainerJobs:
         card = self._node.card(task_id)
         epoch = self._find_origin(task_id).epoch
         inputs = ServingInputs(
-            card, table, settings, arrays, is_media, is_learning, has_ended=has_ended, epoch=epoch
+            card,
+            table,
+            settings,
+            arrays,
+            is_media,
+            is_learning,
+            has_ended=has_ended,
+            epoch=epoch,
+            local_columns=self._list_served_columns(task_id, table),
         )
         weights = participation.gossip_weights
         if weights is None or weights.result is None:
@@ -404,7 +418,17 @@ class TrainerJobs:
     def _build_settings(self, task: TaskId, table: TaskTable) -> ReadSettings:
         first_revision = [task, *self._node.lineage.list_former(task)][-1]
         peer = self._node.membership.identity.peer
-        return build_open_settings(table, peer, first_revision, self._home.path)
+        settings = build_open_settings(table, peer, first_revision, self._home.path)
+        return {**settings, "local_columns": self._list_local_columns(task)}
+
+    def _list_local_columns(self, task_id: TaskId) -> tuple[str, ...]:
+        tasks = self._node.built_in_tasks
+        return list_local_columns(tasks[task_id], tasks) if task_id in tasks else ()
+
+    def _list_served_columns(self, task: TaskId, table: TaskTable) -> tuple[str, ...]:
+        """Return the local columns that the served model may read."""
+        names = self._list_local_columns(task) if table.variant == "auto" else ()
+        return list_allowed_columns(self._home.path, table, names)
 
     def _get_served_arrays(self, task: TaskId) -> Arrays | None:
         """Return the arrays from which the trainer builds a task's models, or None if it cannot."""
@@ -576,7 +600,7 @@ def _list_findings(index: ServedIndex | None) -> list[object]:
     if index is None:
         return []
     gain = index.gain if index.gain and index.gain.is_clear else None
-    return [finding for finding in (gain, index.importance) if finding]
+    return [finding for finding in (gain, index.importance, index.local_columns) if finding]
 
 
 def _annotate(result: JobResult, notes: list[str], origin: _Origin) -> JobResult:

@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from protocol.cards.local_columns import list_local_columns
 from protocol.cards.multi_model_tasks import get_min_cluster_size
 from protocol.cards.tasks import Task
 from protocol.model_registry import KINDS
@@ -97,6 +98,10 @@ def build_task(
         plan = plan_task(request, options, network)
         request = plan.request
         request, range_warnings = _set_target_range(request, options)
+        if request.local_columns is not None:
+            named = replace(request, local_columns=request.local_columns or None)
+            local_columns = list_local_columns(_validate(named, now), {})
+            request = replace(request, local_columns=local_columns or None)
         task = _validate(request, now)
         if network.is_mine and _is_evaluation_free(task):
             request = replace(request, is_evaluated=True)

@@ -70,7 +70,9 @@ class Revision(RequestModel, frozen=True):
         extended = extend_task(task, self.classes, self.categories)
         if self.privacy == "open" and task.has_private_sums:
             extended = make_open(extended, stores_statistics=stores_statistics)
+        local_columns = tuple(name for name in task.local_columns or () if name not in self.drop)
         changes: dict[str, Any] = {
+            "local_columns": local_columns or None,
             "columns": tuple(
                 column for column in extended.columns if column.origin not in self.drop
             ),
@@ -151,7 +153,8 @@ class Revision(RequestModel, frozen=True):
     def _check(self, task: Task, now: int) -> None:
         if self.privacy == "open" and (obstacle := find_gossip_obstacle(task)):
             raise OutOfBounds(obstacle)
-        if unknown := set(self.drop) - {column.origin for column in task.columns}:
+        names = {*(column.origin for column in task.columns), *(task.local_columns or ())}
+        if unknown := set(self.drop) - names:
             raise OutOfBounds(f"it has no column {min(unknown)[:128]!r}")
         if (
             unknown := self.categories.keys()

@@ -154,6 +154,7 @@ class NewTask(RequestModel, frozen=True):
     definitions: TaskDefinitions | None = None
     forecast: NewForecast | None = None
     has_adaptive_clipping: bool | None = None
+    local_columns: tuple[str, ...] | None = None
 
     @property
     def has_submodels(self) -> bool:

@@ -247,7 +247,7 @@ class DatasetRegistry:
                 datasets = self.load()
                 before = msgspec.json.encode(datasets)
                 yield datasets
-                self._copy_withheld(datasets)
+                self._apply_withheld(datasets)
                 after = msgspec.json.encode(datasets)
                 if after != before:
                     write_atomic(self._path, after)
@@ -261,8 +261,12 @@ class DatasetRegistry:
         names += [name for dataset in datasets for name in dataset.withheld]
         return WithheldColumns.from_names(names)
 
-    def _copy_withheld(self, datasets: Sequence[Dataset]) -> None:
+    def _apply_withheld(self, datasets: Sequence[Dataset]) -> None:
         withheld = self._join_withheld(datasets)
+        if withheld.names:
+            from .served_files import delete_models_of_columns  # It imports NumPy.
+
+            delete_models_of_columns(self._home, withheld)
         for dataset in datasets:
             spellings = [*withheld.names, *withheld.select(dataset.columns)]
             dataset.withheld = list(dict.fromkeys(spellings))

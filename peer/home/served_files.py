@@ -13,7 +13,7 @@ import hashlib
 import io
 import json
 import zipfile
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -100,6 +100,8 @@ class ServedIndex(msgspec.Struct, frozen=True):
     checksum: str = BLANK_CHECKSUM
     epoch: int | None = None
     importance: Importance | msgspec.UnsetType | None = msgspec.UNSET
+    local_columns: list[str] = []
+    """The local columns from which the model has learned."""
 
 
 def hash_shared_model(arrays: Arrays) -> str:
@@ -192,6 +194,15 @@ def list_served_tasks(home: Path) -> list[TaskId]:
     """Return the tasks that have a stored model, or arrays beside one."""
     paths = Path(home, FOLDER).glob("[0-9a-f]" * 64 + ".safetensors*")
     return list({TaskId(bytes.fromhex(path.name[:64])) for path in paths})
+
+
+def delete_models_of_columns(home: Path, withheld: Container[str]) -> None:
+    """Delete the stored models that have learned from a local column which is now `withheld`."""
+    for task in list_served_tasks(home):
+        file = ServedFile(home, task)
+        index = file.read_index()
+        if index is not None and any(name in withheld for name in index.local_columns):
+            file.path.unlink(missing_ok=True)  # The arrays beside it have no such column.
 
 
 def delete_served_files(home: Path, is_selected: Callable[[str], bool]) -> None:

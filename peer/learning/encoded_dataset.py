@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import field, replace
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -133,6 +133,10 @@ class Rows:
     unknown_labels: tuple[UnknownLabel, ...] = ()
     lacks_newest_rows: bool = False
     """True if the file's newest rows were all left out, for missing values or unknown labels."""
+    local_values: Mapping[str, NDArray[np.float64]] = field(default_factory=dict)
+    """The hashed cells (n,) of each local column. They are apart from `X`, so that no statistic,
+    gradient or joint score can include them.
+    """
 
     def __len__(self) -> int:
         return len(self.X)
@@ -180,6 +184,7 @@ class Rows:
             targets=targets,
             positions=positions,
             sequence=sequence,
+            local_values={name: values[indices] for name, values in self.local_values.items()},
         )
 
 

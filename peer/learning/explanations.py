@@ -68,11 +68,12 @@ class Explainer:
             self._trees = TreeShap(model.splits, features, count_outputs(model.task), X)
             self._groups = self._groups[[feature.columns[0] for feature in features]]
         else:
-            self._reference = sample_rows(reference).X
+            sample = sample_rows(reference)
+            self._reference = model.build_inputs(sample.X, sample.local_values)
             self._outputs = self._evaluate(self._reference)
 
     def explain(self, row: Floats) -> Explanation:
-        """Explain the answer to a row (d,). That of a classifier is its predicted class."""
+        """Explain the answer to a row of inputs. That of a classifier is its predicted class."""
         model = self._model
         contrast = np.ones(1)
         label = None

@@ -7,6 +7,7 @@ not scikit-learn.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Mapping
 from dataclasses import asdict, fields
 from typing import Any, ClassVar, Final
 
@@ -28,6 +29,9 @@ from .unknown_categories import Imputation, plan_imputation
 
 REGIONS: Final = "class_regions"
 """The entry of `Model.about` that holds `ClassRegions`. Model files store them as arrays."""
+
+LOCAL_COLUMNS: Final = "local_columns"
+"""The entry of `Model.about` that names the local columns of an adapted model."""
 
 POSITIVE_CLASS: Final = "threshold_class"
 """The entry of `Model.about` that names the class to which a decision threshold applies."""
@@ -74,11 +78,24 @@ class Model(ABC):
 
     def list_origins(self) -> list[str]:
         """Return the name of the source column of each input."""
-        return [column.origin for column in self.task.columns]
+        return [*(column.origin for column in self.task.columns), *self.local_columns]
+
+    @property
+    def local_columns(self) -> list[str]:
+        """The local columns that the model reads. It also predicts from the features alone."""
+        return list(self.about.get(LOCAL_COLUMNS, ()))
+
+    def build_inputs(self, X: Floats, local_values: Mapping[str, Floats]) -> Floats:
+        """Return the features (n, d), followed by the hashed values of the local columns."""
+        absent = np.full(len(X), np.nan)
+        columns = [local_values.get(name, absent) for name in self.local_columns]
+        return np.column_stack([X, *columns]) if columns else X
 
     def score(self, rows: Rows) -> float:
         """Return the accuracy of a classifier or the R² of a regressor on `rows`."""
-        return self.score_predictions(rows.y, self.predict(rows.X))
+        return self.score_predictions(
+            rows.y, self.predict(self.build_inputs(rows.X, rows.local_values))
+        )
 
     def score_predictions(self, truth: NDArray[Any], predicted: NDArray[Any]) -> float:
         """Return the accuracy or the R² of predictions that are already made."""

@@ -48,7 +48,7 @@ def compute_importance(model: Model, rows: Rows) -> Importance | None:
     sizes = np.bincount(units)
     if len(sizes) < MIN_TEST_UNITS:
         return None
-    X = rows.X
+    X = model.build_inputs(rows.X, rows.local_values)
     truth = rows.y[:, None]
     if isinstance(model, Classifier):
         truth = (truth == np.arange(len(model.is_known))).astype(np.float64)

@@ -35,10 +35,11 @@ class Predictions:
 
     @classmethod
     def from_model(cls, model: Model, rows: Rows) -> Predictions:
+        X = model.build_inputs(rows.X, rows.local_values)
         if isinstance(model, Classifier):
-            results = map(model.predict_with_proba, split_into_blocks(rows.X))
+            results = map(model.predict_with_proba, split_into_blocks(X))
             return cls(rows.y, *map(np.concatenate, zip(*results, strict=True)))
-        return cls(rows.y, predict_in_blocks(model, rows.X))
+        return cls(rows.y, predict_in_blocks(model, X))
 
     @classmethod
     def from_prior(cls, train: Rows, rows: Rows, n_classes: int) -> Predictions:

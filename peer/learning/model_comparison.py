@@ -6,6 +6,7 @@ resampled whole.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ from numpy.typing import NDArray
 from .encoded_dataset import Rows
 from .fitted_models import Model
 from .metrics import Predictions, compute_metrics, compute_weighted_metrics, get_positive_class
+from .score_fields import Shortage
 from .stats.sufficient_statistics import Floats
 from .validation import describe_interval
 from .verdict_limits import MIN_TEST_CLASS_ROWS, MIN_TEST_UNITS
@@ -135,6 +137,22 @@ class Comparison:
         return self._n_units >= MIN_TEST_UNITS and (
             self.metric != "auc" or self._rarest >= MIN_TEST_CLASS_ROWS
         )
+
+    def estimate_shortage(self, train: Rows, test: Rows) -> Shortage | None:
+        """Return the rows that are missing for a paired test, or None if there are enough."""
+        if self.allows_verdict():
+            return None
+        n_lacking = math.ceil((MIN_TEST_UNITS - self._n_units) * len(test) / self._n_units)
+        label = None
+        share = 1.0
+        if self.metric == "auc" and self._rarest < MIN_TEST_CLASS_ROWS:
+            present, counts = np.unique(test.y, return_counts=True)
+            rarest = present[counts.argmin()]
+            n_lacking = MIN_TEST_CLASS_ROWS - self._rarest
+            label = self.classes[rarest]
+            share = float(np.mean(np.concatenate([train.y, test.y]) == rarest))
+        n_rows = n_lacking / share * (len(train) + len(test)) / len(test)
+        return Shortage(n_lacking, label, math.ceil(float(f"{n_rows:.2g}")))
 
     def _choose_metric(self, train: Rows, test: Rows) -> str:
         """Return R² for regression, and AUC for two classes. More classes get accuracy, unless one

@@ -48,7 +48,7 @@ def list_coefficients(model: Model, train: Rows) -> list[Coefficient]:
     mean over the classes.
     """
     served = model
-    if isinstance(model, AdaptedModel) and model.adaptation.local is None:
+    if isinstance(model, AdaptedModel) and not model.adaptation.has_trees:
         model = model.adaptation.base
     outputs = model.task.target.classes or (model.task.target.name,)
     if type(model) is Linear and len(outputs) == 2:

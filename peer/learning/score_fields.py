@@ -157,7 +157,17 @@ class HiddenClass(ResponseModel, frozen=True):
     model: str | None
 
 
-class Assessment(ResponseModel, frozen=True):
+class Shortage(ResponseModel, frozen=True):
+    """The further `test_rows` that a comparison needs, which are of the class `label` if that is
+    the scarce one. The file would have to grow by about `rows` to provide them.
+    """
+
+    test_rows: int
+    label: str | None
+    rows: int
+
+
+class Assessment(ResponseModel, frozen=True, kw_only=True):
     """The scores of a task's models on this device's test rows, by model variant and metric.
     `metric` names the main metric.
 
@@ -167,7 +177,7 @@ class Assessment(ResponseModel, frozen=True):
     `default` names the variant that is served unless the owner chooses. It is "shared", except on
     a device that none of a task's clusters fits. The model knows the `untested_classes`, but the
     scores say nothing about them, because they have no test rows. If the device `lacks_test_rows`,
-    no paired test is made, and every rating is "unclear".
+    no paired test is made, every rating is "unclear", and `shortage` says what is missing.
     """
 
     test_rows: int
@@ -183,6 +193,7 @@ class Assessment(ResponseModel, frozen=True):
     baseline_error: Number
     better: str | None
     default: str
+    shortage: Shortage | None = None
 
 
 class TargetScore(ResponseModel, frozen=True):

@@ -1,7 +1,4 @@
-"""The test rows that a comparison of two models needs.
-
-`chinwag status` names these limits, so this module imports no library.
-"""
+"""The test rows that a comparison of two models needs."""
 
 from typing import Final
 

@@ -17,6 +17,7 @@ from ..analytics.validation_report import (
 )
 from ..text.formatting import format_count, format_score
 from . import html_layout
+from .importance_display import HEADER, list_importance_rows
 from .metric_display import format_number, format_worst_score, list_validation_rows
 from .plots import render_svg
 from .task_descriptions import describe_source_columns, get_alpha_label, get_model_title
@@ -61,13 +62,16 @@ class NetworkScores(msgspec.Struct, frozen=True):
 
 
 class CardScores(msgspec.Struct, frozen=True):
-    """The held-out scores of the federated model (`now`) and of the local baseline (`alone`)."""
+    """The held-out scores of the exported model (`now`), of its counterpart without the other
+    devices (`alone`), and of a constant answer (`baseline`).
+    """
 
     metric: str | None
     now: float | None
     alone: float | None
     exchanges: int
     network: NetworkScores | None = None
+    baseline: float | None = None
 
 
 class OddsRatio(msgspec.Struct, frozen=True):
@@ -110,6 +114,10 @@ class ModelCard(msgspec.Struct, frozen=True, kw_only=True):
     is_rows_estimated: bool = False
     took_part: list[Participant]
     scores: CardScores
+    verdict: list[str] = []
+    importance: dict[str, float] = {}
+    importance_intervals: dict[str, tuple[float, float]] = {}
+    local_columns: list[str] = []
     odds_ratios: list[OddsRatio] = []
     validation: dict[str, int | dict[str, float | None]] | None = None
     site_validation: ValidationReport | None = None
@@ -128,6 +136,7 @@ def render_model_card(fields: Mapping[str, Any]) -> str:
     participants = [(peer.name, peer.short) for peer in card.took_part]
     parts = [
         ("Performance", _render_scores(card)),
+        ("Columns that matter", _render_importance(card)),
         ("Validation", _render_validation(card)),
         ("Validation by site", _render_site_validation(card)),
         ("Odds ratios", _render_odds_ratios(card)),
@@ -169,25 +178,36 @@ def _render_scores(card: ModelCard) -> str:
     metric = scores.metric
     if metric is None or (scores.now is None and scores.alone is None):
         return ""
+    subject = "federated" if card.variant == "shared" else card.variant
     rows = [
-        ("federated model on this device", format_score(scores.now, metric)),
+        (f"{subject} model on this device", format_score(scores.now, metric)),
         ("local baseline on this device", format_score(scores.alone, metric)),
     ]
     is_federated = round(card.peers or 0) != 1
     if not is_federated:
         del rows[0]
+    if scores.baseline is not None:
+        rows.append(("always the same answer", format_score(scores.baseline, metric)))
     if evaluation := scores.network:
         rows.append(("federated model on all devices", format_score(evaluation.score, metric)))
         rows.append(("lowest-scoring device", format_worst_score(evaluation.worst, metric)))
     title = {"accuracy": "accuracy", "r2": "R²", "explained": "variance explained"}[metric]
     headline = f'<p class="big">{escape(rows[0][1])}</p>'
-    if is_federated and scores.now is not None and scores.alone is not None:
+    if card.verdict:
+        outcome, *remarks = (escape(line[0].upper() + line[1:]) for line in card.verdict)
+        headline = f'<p class="big">{outcome}</p><p>{". ".join(remarks)}.</p>'
+    elif is_federated and scores.now is not None and scores.alone is not None:
         headline = html_layout.render_score_disc(
             format_score(scores.alone, metric), format_score(scores.now, metric)
         )
     return headline + html_layout.render_html_table(
         rows, ("measured on held-out rows", title), "numbers"
     )
+
+
+def _render_importance(card: ModelCard) -> str:
+    rows = list_importance_rows(card.importance, card.importance_intervals)
+    return html_layout.render_html_table(rows, HEADER, "numbers") if rows else ""
 
 
 def _render_validation(card: ModelCard) -> str:
@@ -290,6 +310,8 @@ def _list_columns(card: ModelCard) -> Iterable[tuple[str, ...]]:
     numeric = [column for column in card.columns if not column.source]
     for source, description in describe_source_columns(card.columns).items():
         yield source, "", description, ""
+    for name in card.local_columns:
+        yield name, "", "text, learned on the exporting device alone", ""
     for column in numeric[:MAX_COLUMNS_SHOWN]:
         has_range = column.low is not None and column.high is not None
         span = f"{column.low:g} to {column.high:g}" if has_range else ""

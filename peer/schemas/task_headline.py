@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from ..learning.verdict_limits import MIN_TEST_CLASS_ROWS, MIN_TEST_UNITS
 from ..reports.metric_display import METRIC_NAMES, format_number
 from ..text.formatting import format_list, format_score, plural
 from .served_records import read_served
@@ -107,6 +106,18 @@ def summarize_report(report: ModelReport, *, is_training: bool) -> Headline:
         outcome = ANSWERS_ALONE
     headline = Headline("", outcome, own_score=_format_scores(report, report.served))
     return _add_advice(headline, report, report.served)
+
+
+def summarize_export(scores: Assessment, variant: str, *, is_training: bool) -> Headline:
+    """Sum up the result of `ModelServer.assess_export` in the words of `build_headline`."""
+    outcome = TOO_EARLY if is_training else _describe_verdict(scores, scores.versus_local)
+    return Headline(
+        "",
+        ANSWERS_ALONE if variant == "local" else outcome,
+        scope="on its own classes only" if scores.untested_classes else "on its own test rows",
+        own_score=_format_scores(scores, "shared"),
+        caveat=_describe_uncertainty(scores, scores.versus_local),
+    )
 
 
 def describe_state(task: TaskStatus) -> str:
@@ -273,18 +284,23 @@ def _describe_caveat(task: TaskStatus, report: ModelReport | None) -> str:
     shared = task.assessment
     if not scores or not shared or is_training(task):
         return ""
-    if scores.lacks_test_rows:
-        classes = f", with {MIN_TEST_CLASS_ROWS} of each class" if scores.metric == "auc" else ""
-        return f"a comparison needs {MIN_TEST_UNITS} independent test rows{classes}; this device holds out {plural(scores.test_rows, 'row')}"
     if report and shared.versus_local == "worse" and _get_verdict(task, report) != "worse":
         score = format_metric(_get_score(shared, "shared"), shared.metric)
         return f"the shared model by itself does worse than alone: {score}"
+    return _describe_uncertainty(scores, _get_verdict(task, report))
+
+
+def _describe_uncertainty(scores: Assessment, verdict: str) -> str:
+    if shortage := scores.shortage:
+        lacking = plural(shortage.test_rows, "more test row")
+        label = "" if shortage.label is None else f" of {shortage.label}"
+        return f"a comparison needs {lacking}{label}, which takes about {shortage.rows:,} more rows in all"
     has_few_rows = 0 < (scores.test_rows or 0) < FEW_TEST_ROWS
     # Nothing beats the baseline on test rows of a single class.
     if scores.versus_baseline != "better" and _get_score(scores, "baseline") != 1.0:
         remark = f", on only {scores.test_rows} test rows" if has_few_rows else ""
         return f"not clearly better than the baseline, which always gives the same answer{remark}"
-    if has_few_rows and _get_verdict(task, report) == "unclear":
+    if has_few_rows and verdict == "unclear":
         return f"with only {scores.test_rows} test rows, a small difference cannot be seen"
     return ""
 

@@ -36,7 +36,10 @@ class _SomeRows(MemorySource):
 
 
 def open_entered_rows(
-    task: Task, rows: Sequence[Mapping[str, str | float | None]], training: TrainingReading
+    task: Task,
+    rows: Sequence[Mapping[str, str | float | None]],
+    training: TrainingReading,
+    local_columns: Sequence[str] = (),
 ) -> list[Table]:
     """Return tables that hold the rows, the largest first. Raises DataError for an unknown column.
 
@@ -44,7 +47,7 @@ def open_entered_rows(
     therefore share no column with texts such as "1,5" or "<5", which are read as in a file.
     """
     request = request_task_columns(task, needs_target=False, has_population=False)
-    names = request.names
+    names = [*request.names, *local_columns]
     unknown = sorted({name for values in rows for name in values}.difference(names))
     if unknown:
         raise DataError(

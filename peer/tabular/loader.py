@@ -27,6 +27,7 @@ from .encoding.clipping import clip_to_range
 from .encoding.derived_table import derive_table
 from .encoding.feature_builder import FeatureBuilder
 from .encoding.incomplete_rows import ends_in_left_out_rows, find_complete_rows
+from .encoding.local_values import LocalValueReader
 from .encoding.missing_inputs import MissingInputs
 from .encoding.sample_weights import add_sample_weights
 from .encoding.target_encoding import TargetBuilder
@@ -82,6 +83,7 @@ def read_rows(
     keep_outliers: bool = False,
     on_progress: Callable[[float], None] | None = None,
     training: TrainingReading = NO_TRAINING,
+    local_columns: Collection[str] = (),
 ) -> Rows:
     """Load a task's features and targets from a file or `sklearn:NAME`.
 
@@ -100,6 +102,8 @@ def read_rows(
         Receives the fraction of the file read so far.
     training : TrainingReading, optional
         The reading that a file of test rows inherits.
+    local_columns : collection of str
+        The columns whose hashed cells become `Rows.local_values`. The file need not have them.
 
     Raises
     ------
@@ -115,6 +119,7 @@ def read_rows(
         keep_outliers=keep_outliers,
         on_progress=on_progress,
         training=training,
+        local_columns=local_columns,
     )[0]
 
 
@@ -130,6 +135,7 @@ def read_rows_and_table(
     on_progress: Callable[[float], None] | None = None,
     observers: Sequence[TableObserver] = (),
     training: TrainingReading = NO_TRAINING,
+    local_columns: Collection[str] = (),
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
     """Load a task's features and targets from a data file, with the same arguments as `read_rows`.
 
@@ -138,6 +144,7 @@ def read_rows_and_table(
     """
 
     def load(table: Table) -> tuple[Rows, Table, NDArray[np.bool_]]:
+        local = LocalValueReader(local_columns)
         load_rows = _load_several_targets if task.extra_targets else _load_rows
         rows, table, is_kept = load_rows(
             task,
@@ -148,11 +155,12 @@ def read_rows_and_table(
             allow_missing=allow_missing,
             keep_outliers=keep_outliers,
             skip_unknown_labels=skip_unknown_labels,
-            observers=observers,
+            observers=[*observers, local] if local_columns else observers,
         )
         if column := mapping.get(WEIGHT_KEY):
             rows, is_kept = add_sample_weights(task, table, column, rows, is_kept)
-        return rows, table, is_kept
+        values = {name: local.values[name][is_kept] for name in local_columns}
+        return replace(rows, local_values=values), table, is_kept
 
     if task.epsilon is not None and not allow_missing:
         check_private_source(Source.parse(source))

@@ -55,7 +55,8 @@ def propose_card(fields: CardFields, *, units: Mapping[str, str] | None = None) 
                 entry[field] = getattr(column, field)
         columns.append(entry)
     target = {"name": fields.target.name, "classes": list(fields.target.classes)}
-    return {"columns": columns, "target": target, "model": fields.model, "alpha": fields.alpha}
+    card = {"columns": columns, "target": target, "model": fields.model, "alpha": fields.alpha}
+    return card | {"local_columns": list(fields.local_columns)} if fields.local_columns else card
 
 
 def warn_of_lost_gaps(fields: CardFields, profile: DataReport) -> list[str]:

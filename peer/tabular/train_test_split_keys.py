@@ -196,7 +196,7 @@ class SplitColumnReader:
                 f"{time} does not hold two different dates or numbers.",
                 "choose another column for --split-time",
             )
-        is_identifier = {k: _is_identifier(table.names[k], samples[k]) for k in samples}
+        is_identifier = {k: may_be_identifier(table.names[k], samples[k]) for k in samples}
         identifiers = [
             table.names[k]
             for k, sample in samples.items()
@@ -280,7 +280,7 @@ def find_subject_column(table: Table, target: str) -> str | None:
         samples = samples or {
             place: []
             for place, name in enumerate(table.names)
-            if name != target and _is_identifier(name, block.columns[place])
+            if name != target and may_be_identifier(name, block.columns[place])
         }
         for place, sample in samples.items():
             sample += block.columns[place]
@@ -294,7 +294,8 @@ def _has_identifier_name(name: str) -> bool:
     return IDENTIFIER_NAME.fullmatch(name) is not None
 
 
-def _is_identifier(name: str, cells: Sequence[str]) -> bool:
+def may_be_identifier(name: str, cells: Sequence[str]) -> bool:
+    """Return True if a column's name or first cells suggest that it identifies subjects."""
     if _has_identifier_name(name) or may_identify_subjects(name, cells):
         return True
     return not TIME_NAME.fullmatch(name) and _recurs_like_subjects(cells[:SUBJECT_SAMPLE_ROWS])
@@ -389,7 +390,7 @@ def _is_candidate(name: str, cells: Sequence[str]) -> bool:
     """
     texts = [cell for cell in cells[:MIN_DISTINCT] if not cell.replace(".", "", 1).isdigit()]
     return bool(
-        _is_identifier(name, cells)
+        may_be_identifier(name, cells)
         or TIME_NAME.fullmatch(name)
         or detect_date_format(texts or [""])
     )

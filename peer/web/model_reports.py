@@ -67,6 +67,7 @@ class ModelReports:
                         "assessment",
                         "serving",
                         "served",
+                        "local_columns",
                         "epoch",
                         "rows",
                         "rows_total",

@@ -26,6 +26,7 @@ from ..learning.holdout import N_FOLDS
 from ..learning.stats.sufficient_statistics import Floats
 from ..learning.trees.extra_trees import grow_trees
 from ..learning.trees.privacy_limits import find_tree_alternative
+from ..learning.variants.local_columns import predict_errors
 from ..learning.variants.local_trees import MIN_SPLIT_ROWS, assign_blocks, sample_rows
 from ..tabular.io.table import read_table
 from ..tabular.mapping.column_names import UNIT_KEY_SUFFIX
@@ -37,9 +38,6 @@ from .model_evidence import MAX_ROWS, MIN_ROWS, thin_source
 
 N_TREES: Final = 8
 """Trees per fold. The author waits for them."""
-
-PRIOR_ROWS: Final = 3
-"""The number of imaginary rows without an error that shrink the mean error of each value."""
 
 MAX_DEVIATIONS: Final = 3.0
 """Errors are clipped at this many standard deviations, so that a few rows cannot make a gain."""
@@ -126,7 +124,7 @@ def _measure_gains(probe: Task, rows: Rows, names: Collection[str]) -> dict[str,
     errors = _compute_errors(rows.X[:, ~np.isin(origins, list(names))], truth, folds)
     gains = {}
     for name in names:
-        offsets = _predict_errors(rows.X[:, origins == name], errors, folds)
+        offsets = predict_errors(rows.X[:, origins == name], errors, folds)
         by_row = (errors**2 - (errors - offsets) ** 2).sum(axis=1) / truth.var(axis=0).sum()
         if by_row.mean() > max(MIN_GAIN, STANDARD_ERRORS * by_row.std() / len(rows) ** 0.5):
             gains[name] = float(by_row.mean())
@@ -155,16 +153,3 @@ def _compute_errors(X: Floats, truth: Floats, folds: NDArray[np.intp]) -> Floats
         errors[is_out] = truth[is_out] - trees.predict(inputs[is_out])
     limit = MAX_DEVIATIONS * np.linalg.norm(errors.std(axis=0))
     return np.asarray(np.clip(errors - errors.mean(axis=0), -limit, limit))
-
-
-def _predict_errors(indicators: Floats, errors: Floats, folds: NDArray[np.intp]) -> Floats:
-    """Return for each row the shrunken mean error of its value in the other folds."""
-    # The first value has no indicator.
-    members = np.column_stack([1.0 - indicators.sum(axis=1), indicators])
-    offsets = np.empty(errors.shape)
-    for fold in np.unique(folds):
-        is_out = folds == fold
-        counts = members[~is_out].sum(axis=0) + PRIOR_ROWS
-        means = members[~is_out].T @ errors[~is_out] / counts[:, None]
-        offsets[is_out] = members[is_out] @ means
-    return offsets

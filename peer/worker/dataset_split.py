@@ -175,6 +175,7 @@ def load_split(
         skip_unknown_labels=True,
         on_progress=on_progress,
         observers=[split_observer, *observers],
+        local_columns=settings.get("local_columns", ()),
     )
     release_free_memory()
     suggested: dict[str, str]
@@ -251,6 +252,7 @@ def load_split(
             keep_outliers=True,
             on_progress=on_progress,
             training=training,
+            local_columns=settings.get("local_columns", ()),
         )
         test = replace(test, positions=None)  # They would be taken for those of the training file.
     test.undo_clipping()
@@ -268,7 +270,7 @@ def load_split(
         folds,
         groups,
         suggested,
-        describe_ignored_columns(task, table, mapping, split_columns),
+        describe_ignored_columns(task, table, mapping, [*split_columns, *rows.local_values]),
     )
 
 

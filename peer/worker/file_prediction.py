@@ -16,7 +16,6 @@ import numpy as np
 
 from ..learning.explanations import Explainer
 from ..learning.fitted_models import Classifier, Model, Transformer
-from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.io.delimited.tokenizer import NO_GAP, Gap
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
@@ -105,7 +104,7 @@ def predict_table(
                 columns += format_predictions(model, output, style, with_probabilities)
             rows: Iterator[Sequence[str]] = zip(*columns, strict=True)
             if explainer is not None:
-                rows = _append_explanations(rows, explainer, X, outputs[0], style)
+                rows = _append_explanations(rows, explainer, outputs[0], style)
             yield rows
         notes.extend(run.list_notes(reader))
 
@@ -122,12 +121,11 @@ def predict_table(
 def _append_explanations(
     rows: Iterator[Sequence[str]],
     explainer: Explainer,
-    X: Floats,
     output: Output,
     style: OutputFormat,
 ) -> Iterator[Sequence[str]]:
     """Yield each row with the scale, the average answer and the contributions, as they are made."""
-    for cells, inputs, is_answered in zip(rows, X, output.is_answered, strict=True):
+    for cells, inputs, is_answered in zip(rows, output.inputs, output.is_answered, strict=True):
         if not is_answered:
             yield [*cells, *[""] * (2 + len(explainer.names))]
             continue
@@ -154,7 +152,7 @@ def format_predictions(
 
     Classifiers also report the predicted class's probability and, on request, that of every class.
     """
-    values, probabilities, is_answered = output
+    values, probabilities, is_answered, _ = output
     if probabilities is None:
         numbers = values.reshape(len(values), -1).T.tolist()
         columns = [["" if v != v else style.number(repr(v)) for v in each] for each in numbers]

@@ -402,6 +402,8 @@ class JobRunner:
         served = read_served_model(ServedFile(self._home, task), predictor.task)
         if served is None:
             raise DataError("The stored model has just been deleted.", "try again")
+        if not job.serving.local_columns:
+            served = served.public
         if arrays and job.serving.is_plain(predictor.task):
             served = replace_shared(served, fit_shared_models(predictor, arrays)[0])
         return answer_query(served, query, predictor.train)
@@ -611,7 +613,13 @@ def renew_model(
         if job.with_report:
             report = predictor.report_variant(shared, job.basis.serving)
     index = ServedIndex(
-        job.basis, served.first.variant, problem, gain, epoch=epoch, importance=importance
+        job.basis,
+        served.first.variant,
+        problem,
+        gain,
+        epoch=epoch,
+        importance=importance,
+        local_columns=[each.name for each in served.form.columns if each.is_local],
     )
     store_served_model(file, served, index, report)
     return served, index

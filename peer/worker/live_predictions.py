@@ -93,7 +93,8 @@ class LivePrediction:
 
     def _load_model(self, arrays: Arrays) -> ServedModel | None:
         if self._file is not None:
-            return read_served_model(self._file, self._task)
+            served = read_served_model(self._file, self._task)
+            return served and served.public
         parts: dict[str, dict[str, Array]] = {}
         for key, array in arrays.items():
             part, _, name = key.partition("/")

@@ -7,6 +7,7 @@ rows in which that input is blanked.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -14,7 +15,7 @@ import numpy as np
 from ..learning.encoded_dataset import Rows
 from ..learning.fitted_models import Model
 from ..learning.stats.sufficient_statistics import Floats
-from ..learning.variants.adapted_models import AdaptedModel
+from ..learning.variants.adapted_models import AdaptedModel, mark_local_rows
 from ..learning.variants.local_trees import sample_rows
 
 MARGIN_QUANTILE: Final = 0.8
@@ -44,6 +45,15 @@ def estimate_margin(model: Model | None, test: Rows) -> float | None:
         test = sample_rows(test)
     margin = _measure(model, test.X, test.y)
     return margin if np.isfinite(margin) else None
+
+
+def estimate_local_margin(model: Model, test: Rows) -> float | None:
+    """Return the margin of the rows that a regressor predicts with a local column, or None."""
+    if not model.local_columns:
+        return None
+    inputs = model.build_inputs(test.X, test.local_values)
+    known = np.flatnonzero(mark_local_rows(model, inputs))
+    return estimate_margin(model, replace(test, X=inputs).take(known))
 
 
 def estimate_imputed_margins(model: Model, test: Rows) -> dict[str, float]:

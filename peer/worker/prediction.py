@@ -41,7 +41,7 @@ from ..learning.variants.local_trees import can_have_trees
 from ..learning.variants.unsent_statistics import Total, is_summed_classifier
 from ..tabular.encoding.encoders import HOURS, CategoryEncoder
 from ..tabular.mapping.column_request import request_task_columns
-from .margins import estimate_imputed_margins, estimate_margin
+from .margins import estimate_imputed_margins, estimate_local_margin, estimate_margin
 from .media_review import review_model
 from .requests import ModelReviewed, ReviewModel
 from .served_answers import answer_query, find_target
@@ -126,13 +126,17 @@ class RowPredictor:
                 estimate_margin(baseline, test),
                 has_labels=True,
                 imputed_margins=imputed,
+                local_margin=estimate_local_margin(variant, test),
             )
             if target.variant != "shared":
                 margin, imputed = _estimate_margins(model, test)
                 target = replace(target, shared_margin=margin, shared_imputed_margins=imputed)
             targets[index] = target
         form = self.describe_form(shared[min(shared)])
-        return ServedModel(self.task, targets, form, self._conventions)
+        kept = dict.fromkeys(name for each in targets.values() for name in each.model.local_columns)
+        form.columns.extend(FormField(name=name, kind="text", is_local=True) for name in kept)
+        names = tuple(self.train.local_values) if self.train else ()
+        return ServedModel(self.task, targets, form, self._conventions, names)
 
     @cached_property
     def _conventions(self) -> InputConventions | None:
@@ -161,7 +165,7 @@ class RowPredictor:
         is_offered = has_advice and can_have_trees(self.task) and not self.task.epsilon
         if not is_offered or 0 not in self._servers or 0 not in shared:
             return None
-        return self._servers[0].measure_gain(shared[0], serving.use, known)
+        return self._servers[0].measure_gain(shared[0], serving.use, known, serving.local_columns)
 
     def report_variant(
         self, shared: Mapping[int, Model], serving: Serving

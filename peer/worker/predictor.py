@@ -28,6 +28,7 @@ from ..learning.input_limits import (
 )
 from ..learning.missing_value_codes import AUTOMATIC_CODE_LIMIT
 from ..learning.stats.sufficient_statistics import Floats
+from ..tabular.encoding.local_values import hash_local_values
 from ..tabular.encoding.training_reading import InheritedReading, TrainingReading, inherit_reading
 from ..tabular.io.delimited.tokenizer import Block
 from ..tabular.io.growing_file_reader import ProgressCallback
@@ -77,6 +78,10 @@ class Predictor:
     def reading(self) -> InheritedReading:
         return InheritedReading(self.mapping, self.training)
 
+    @property
+    def local_columns(self) -> list[str]:
+        return [name for model in self.models for name in model.local_columns]
+
     def select_target(self, name: str) -> Predictor:
         """Return the predictor of one of several targets."""
         return replace(self, models=[each for each in self.models if each.task.target.name == name])
@@ -90,19 +95,22 @@ class Predictor:
 
 
 class Output(NamedTuple):
-    """One model's values for a block. Only those of the rows that `is_answered` marks count."""
+    """One model's values for the `inputs` of a block. Only the rows that are answered count."""
 
     values: NDArray[Any]
     probabilities: Floats | None
     is_answered: Mask
+    inputs: Floats
 
 
-def apply_model(model: Model, X: Floats, is_answered: Mask) -> Output:
+def apply_model(
+    model: Model, X: Floats, is_answered: Mask, local_values: Mapping[str, Floats]
+) -> Output:
     """Evaluate a model on the marked rows of X (n, d). It need not be able to take the others."""
-    X = np.where(is_answered[:, None], X, model.fill)
+    X = model.build_inputs(np.where(is_answered[:, None], X, model.fill), local_values)
     if isinstance(model, Classifier):
-        return Output(*model.predict_with_proba(X), is_answered)
-    return Output(model.predict(X), None, is_answered)
+        return Output(*model.predict_with_proba(X), is_answered, X)
+    return Output(model.predict(X), None, is_answered, X)
 
 
 class PredictedBlock(NamedTuple):
@@ -152,7 +160,10 @@ class PredictionRun:
         """Return the values of one block of the reader's mapped table."""
         X = reader.encode(block)
         masks = zip(self.predictor.models, self.judge(block.lines, X), strict=True)
-        return PredictedBlock(block, X, [apply_model(model, X, mask) for model, mask in masks])
+        local = hash_local_values(self.predictor.local_columns, reader.table.names, block.columns)
+        return PredictedBlock(
+            block, X, [apply_model(model, X, mask, local) for model, mask in masks]
+        )
 
     def judge(self, lines: Sequence[int], X: Floats) -> list[Mask]:
         """Return the rows of X (n, d) that each model answers. A row counts as refused if any of

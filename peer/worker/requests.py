@@ -60,6 +60,7 @@ class ReadSettings(SnapshotSettings, total=False):
 
     map: Mapping[str, str]
     share_rare_columns: bool
+    local_columns: Sequence[str]
     view: str | None
     """The id of stored rows to load instead of the files."""
 

@@ -40,10 +40,12 @@ from ..core.model_jobs import (
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.explanations import Explainer
-from ..learning.export.formats import serialize_model
+from ..learning.export.formats import prepare_export, serialize_model
 from ..learning.fitted_models import Model, Transformer
+from ..learning.score_fields import Explanation
 from ..learning.stats.sufficient_statistics import Floats
 from ..learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
+from ..learning.variants.adapted_models import mark_local_rows
 from ..tabular.entered_rows import open_entered_rows
 from ..tabular.io.delimited.tokenizer import Block
 from ..tabular.io.output_format import write_table
@@ -149,7 +151,7 @@ def _predict_together(
     run = start_run(served, predictor)
     answers: dict[int, RowPredicted] = {}
     notes: list[str] = []
-    for table in open_entered_rows(predictor.task, rows, predictor.training):
+    for table in open_entered_rows(predictor.task, rows, predictor.training, served.local_columns):
         reader = run.open(table)
         for block in reader.blocks():
             found = _answer_block(
@@ -239,7 +241,9 @@ def _answer_block(
     for row, (line, *answers) in enumerate(zip(block.lines, *per_target, strict=True)):
         first = answers[0] if 0 in served.targets else TargetPrediction("", Prediction(), None)
         is_distant = line in run.refused.distant_lines
-        is_answered = outputs[0].is_answered[row]
+        explanation: Explanation | msgspec.UnsetType = msgspec.UNSET
+        if explainer is not None and outputs[0].is_answered[row]:
+            explanation = explainer.explain(outputs[0].inputs[row])
         yield RowPredicted(
             served.first.variant,
             first.now,
@@ -250,7 +254,7 @@ def _answer_block(
             is_doubtful=bool(first.now.unfamiliar) or is_doubtful[row] or is_distant,
             is_distant=is_distant,
             refusal=refusal if line in run.refused.lines else None,
-            explanation=explainer.explain(X[row]) if explainer and is_answered else msgspec.UNSET,
+            explanation=explanation,
         )
 
 
@@ -266,11 +270,16 @@ def _answer_target(
     widened = {
         names: widen_margin(target.margin, target.imputed_margins, names) for names in set(blanked)
     }
-    now = _format_output(target.model, X, output, [widened[names] for names in blanked])
+    is_local = mark_local_rows(target.model, output.inputs) & (target.local_margin is not None)
+    margins = [
+        target.local_margin if is_local[row] and not names else widened[names]
+        for row, names in enumerate(blanked)
+    ]
+    now = _format_output(target.model, X, output, margins)
     alone: Sequence[Prediction | None] = [None] * len(X)
     if with_baseline and target.baseline is not None:
         margins = [None if names else target.baseline_margin for names in blanked]
-        own = apply_model(target.baseline, X, output.is_answered)
+        own = apply_model(target.baseline, X, output.is_answered, {})
         alone = _format_output(target.baseline, X, own, margins)
     name = target.model.task.target.name
     return [TargetPrediction(name, a or Prediction(), b) for a, b in zip(now, alone, strict=True)]
@@ -315,12 +324,13 @@ def _predict_file(served: ServedModel, query: PredictFile) -> FilePredicted:
 
 def _export(served: ServedModel, query: ExportModel) -> ModelExported:
     target = served.targets[find_target(served.task, served.targets, query.target)]
-    card = {**target.model.describe(), **query.count}
+    model, warning = prepare_export(target.model, query.format)
+    card = {**model.describe(), **query.count}
     # Only `chinwag model export` tells the owner that a file describes the device's numbers.
     conventions = served.conventions and served.conventions._replace(numbers={}, own_values=None)
-    content = serialize_model(target.model, query.format, card, conventions)
+    content = serialize_model(model, query.format, card, conventions)
     Path(query.out).write_bytes(content)
-    return ModelExported(target.variant)
+    return ModelExported(model.about.get("variant", "shared"), warning=warning or msgspec.UNSET)
 
 
 def to_json_number(value: Any) -> float | None:

@@ -25,6 +25,7 @@ from ..learning.encoded_dataset import InputConventions, NumberConvention, OwnVa
 from ..learning.export.formats import CARD, build_model, list_arrays
 from ..learning.fitted_models import Model
 from ..learning.stats.sufficient_statistics import Floats
+from ..learning.variants.adapted_models import remove_local_columns
 from ..tabular.io.source_spec import FileStamp, stat_source
 from .predictor import Predictor
 from .requests import REPORT_KEY
@@ -38,8 +39,9 @@ class ServedTarget:
     """The served model of one target, and the model of this device's rows alone (`baseline`).
 
     The margins bound the errors of both on the test rows of a regression. `imputed_margins` are
-    those of the served model without each input. If that is another variant, the last two fields
-    hold the margins of the shared model, which answers other people's rows.
+    those of the served model without each input. If that is another variant, the margins of the
+    shared model follow, because it answers other people's rows. `local_margin` replaces `margin`
+    for the rows that are predicted with a local column.
     """
 
     model: Model
@@ -50,6 +52,7 @@ class ServedTarget:
     imputed_margins: Mapping[str, float] = field(default_factory=dict)
     shared_margin: float | None = None
     shared_imputed_margins: Mapping[str, float] = field(default_factory=dict)
+    local_margin: float | None = None
 
     @property
     def variant(self) -> str:
@@ -64,6 +67,17 @@ class ServedModel:
     targets: Mapping[int, ServedTarget]
     form: InputForm
     conventions: InputConventions | None = None
+    local_columns: tuple[str, ...] = ()
+    """All local columns of the card. An entered row may have them, even if no model reads them."""
+
+    @cached_property
+    def public(self) -> ServedModel:
+        """The models without their local columns, whose answers may leave this device."""
+        targets = {
+            index: replace(target, model=remove_local_columns(target.model))
+            for index, target in self.targets.items()
+        }
+        return replace(self, targets=targets)
 
     @property
     def first(self) -> ServedTarget:
@@ -109,6 +123,7 @@ class _TargetEntry(msgspec.Struct, frozen=True):
     imputed_margins: Mapping[str, float] = {}
     shared_margin: float | None = None
     shared_imputed_margins: Mapping[str, float] = {}
+    local_margin: float | None = None
 
 
 class _Contents(msgspec.Struct, frozen=True):
@@ -123,6 +138,7 @@ class _Contents(msgspec.Struct, frozen=True):
     """
     furthest_classes: Mapping[str, tuple[int, int]] = {}
     """The last field of the own values, for the same reason."""
+    local_columns: tuple[str, ...] = ()
 
 
 def store_served_model(
@@ -185,6 +201,7 @@ def _encode(served: ServedModel, index: ServedIndex, report: Mapping[str, Any] |
             target.imputed_margins,
             target.shared_margin,
             target.shared_imputed_margins,
+            target.local_margin,
         )
     conventions = served.conventions or InputConventions({}, {})
     older = cast(InputConventions, conventions[:-3])
@@ -197,6 +214,7 @@ def _encode(served: ServedModel, index: ServedIndex, report: Mapping[str, Any] |
         conventions.unlisted,
         own and cast(OwnValues, own[:-1]),
         own.furthest_classes if own else {},
+        served.local_columns,
     )
     metadata = {
         CARD: entries[min(entries)].model.card,
@@ -232,6 +250,7 @@ def _decode(task: Task, content: bytes) -> ServedModel:
             entry.imputed_margins,
             entry.shared_margin,
             entry.shared_imputed_margins,
+            entry.local_margin,
         )
     own_values = contents.own_values and contents.own_values._replace(
         furthest_classes=contents.furthest_classes
@@ -239,4 +258,4 @@ def _decode(task: Task, content: bytes) -> ServedModel:
     conventions = contents.conventions and contents.conventions._replace(
         numbers=contents.numbers, unlisted=contents.unlisted, own_values=own_values
     )
-    return ServedModel(task, targets, contents.form, conventions)
+    return ServedModel(task, targets, contents.form, conventions, contents.local_columns)

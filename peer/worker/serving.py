@@ -29,7 +29,7 @@ from ..learning.pooled_classes import PooledClasses
 from ..learning.score_fields import Assessment, Estimate, HiddenClass, RareClass, TreeGain
 from ..learning.stats.sufficient_statistics import has_several_peers
 from ..learning.threshold_table import tabulate_thresholds
-from ..learning.variants.adapted_models import AdaptedModel
+from ..learning.variants.adapted_models import AdaptedModel, remove_local_columns
 from ..learning.variants.local_trees import adapt_model, sample_rows
 from ..learning.variants.model_selection import ModelVariants
 from ..learning.variants.own_classes import learn_own_classes
@@ -90,16 +90,18 @@ class ModelServer:
         """Return the model to predict with: the federated model `shared`, a personalized version or
         the local-only model, as the user's `serving` settings specify.
         """
-        use = self._choose_variant(shared, serving["use"])
+        use = self._choose_variant(shared, serving["use"], serving.get("local_columns", ()))
         return self._get_variants(shared).get(**{**serving, "use": use})
 
-    def _choose_variant(self, shared: Model, use: str) -> str:
+    def _choose_variant(self, shared: Model, use: str, local_columns: tuple[str, ...] = ()) -> str:
         variants = self._get_variants(shared)
         if use == "shared" and self._has_clusters:
             return variants.cluster_default
-        return variants.resolve(use)
+        return variants.resolve(use, local_columns)
 
-    def measure_gain(self, shared: Model, use: str, known: TreeGain | None) -> TreeGain | None:
+    def measure_gain(
+        self, shared: Model, use: str, known: TreeGain | None, local_columns: tuple[str, ...] = ()
+    ) -> TreeGain | None:
         """Compare the variant `use` with `auto` on samples of the rows, unless the `known` result
         still holds. If `auto` is in use, compare `best` with it. Return None without test rows.
         """
@@ -111,7 +113,7 @@ class ModelServer:
         if known is not None and is_gain_current(known, present, train, test):
             return known
         if use == "auto":
-            adapted = self.select(shared, {"use": use})
+            adapted = self.select(shared, {"use": use, "local_columns": local_columns})
         elif use != "best" and KINDS[shared.task.model].is_one_sum:
             adapted = ModelVariants(shared, sample_rows(train), self._fit_local).get("auto")
         else:
@@ -120,7 +122,9 @@ class ModelServer:
         gain = measure_tree_gain(present, adapted, train, test)
         if gain.is_clear and find_neural_network(shared.task) and isinstance(adapted, AdaptedModel):
             # A network cannot pass on the part of the gain that comes from personalization.
-            trees = measure_tree_gain(adapted.adaptation.base, adapted, train, test)
+            # Nor does it read the local columns.
+            plain = remove_local_columns(adapted)
+            trees = measure_tree_gain(adapted.adaptation.base, plain, train, test)
             has_trees = adapted.adaptation.local is not None
             return msgspec.structs.replace(gain, favours_network=has_trees and trees.is_clear)
         return gain
@@ -193,7 +197,7 @@ class ModelServer:
         those of the local model ("alone"), so that joining gets no credit for their gain.
         """
         variants = self._get_variants(shared)
-        served = self._choose_variant(shared, serving["use"])
+        served = self._choose_variant(shared, serving["use"], serving.get("local_columns", ()))
         names: tuple[str, ...] = (*VARIANTS, "auto") if with_auto else VARIANTS
         alone = "alone" if served == "auto" else "local"
         if served == "auto":
@@ -215,6 +219,16 @@ class ModelServer:
             "coefficients": expand_records(list_coefficients(models[served], self.split.train)),
             **compute_diagnostics(comparison.predictions[served], comparison.positive),
         }
+
+    def assess_export(self, model: Model, serving: Mapping[str, Any]) -> Assessment:
+        """Score an exported variant under the name "shared", and under "local" the model that would
+        take its place without the other devices. There must be test rows.
+        """
+        rival = "alone" if model.about.get("variant") == "auto" else "local"
+        choice = {**serving, "use": rival, "local_columns": tuple(model.local_columns)}
+        models = {"shared": model, "local": self._get_variants(model).get(**choice)}
+        comparison = Comparison(models, self.split.train, self.split.test, self.split.test_groups)
+        return self._summarize(comparison, model, "shared", ("baseline", *models), None)
 
     def _get_variants(self, shared: Model) -> ModelVariants:
         fit_updated = partial(self._fit_updated, shared)
@@ -269,6 +283,7 @@ class ModelServer:
             baseline_error=baseline_error,
             better=better,
             default=self._default,
+            shortage=comparison.estimate_shortage(self.split.train, self.split.test),
         )
 
 

@@ -71,6 +71,10 @@ MAX_CLUSTERS: Final = 8
 MAX_TARGETS: Final = 16
 
 
+MAX_LOCAL_COLUMNS: Final = 16
+"""Maximum number of local columns. A device holds eight bytes per row for each."""
+
+
 class ModelChoice(Choice):
     """The name of a built-in model, or of one that an installed package provides."""
 
@@ -128,6 +132,9 @@ class TaskRecord(Structure):
     has_adaptive_clipping : bool, optional
         Whether the clipping norms of a task with an `epsilon` follow the noisy estimates
         (SPEC 16.1.4). Otherwise they are fixed.
+    local_columns : tuple of str, optional
+        The text columns that have too many values for a card. A device may read them for a model
+        of its own, and sends nothing about them. `local_columns.py` says which apply.
     """
 
     name: str = wire(Text(64))
@@ -168,6 +175,7 @@ class TaskRecord(Structure):
     definitions: TaskDefinitions | None = optional(Nested(TaskDefinitions))
     package: str | None = optional(Text(64))
     has_adaptive_clipping: bool | None = optional(Bool())
+    local_columns: tuple[str, ...] | None = optional(Many(Text(128), MAX_LOCAL_COLUMNS, low=1))
 
     @property
     def may_have_groups(self) -> bool:

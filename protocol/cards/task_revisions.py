@@ -35,7 +35,7 @@ _COMPARED_SEPARATELY: Final = (
 _MAY_BE_DROPPED: Final = ("wait_for_absent", "stores_statistics")
 """Fields that keep an absent device in the model. A revision without them discloses less."""
 
-_DISCLOSE_NOTHING: Final = ("created", "needs", "expected", "amends", "cluster")
+_DISCLOSE_NOTHING: Final = ("created", "needs", "expected", "amends", "cluster", "local_columns")
 
 
 def accepts_classes(task: Task) -> bool:

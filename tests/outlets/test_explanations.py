@@ -2,6 +2,7 @@
 
 import io
 import json
+import shlex
 import time
 import urllib.error
 import urllib.request
@@ -99,3 +100,32 @@ def test_token_model_file_and_list_get_no_explanation(device, tmp_path):
     with pytest.raises(ControlError) as refused:
         device.control.post("/predict/heat", {"rows": [ROW], "explain": True})
     assert refused.value.exit == Exit.USAGE
+
+
+def test_model_card_describes_the_exported_variant_alone(device, tmp_path):
+    cards = {}
+    for variant in ("auto", "shared"):
+        device.type_in("model", "export", "heat", "--use", variant, "-o", tmp_path / "model.npz")
+        cards[variant] = json.loads((tmp_path / "model.json").read_text())
+        page = (tmp_path / "model.html").read_text().lower()
+        assert page.index(cards[variant]["verdict"][0]) < page.index("<table")
+    report = device.control.get("/models/heat/report")["scores"]
+    for variant, rival in (("auto", "alone"), ("shared", "local")):
+        expected = [report[name]["r2"]["value"] for name in (variant, rival, "baseline")]
+        scores = [cards[variant]["scores"][name] for name in ("now", "alone", "baseline")]
+        assert scores == pytest.approx(expected)
+    assert cards["auto"]["importance"]["temperature"] > 0.8
+    assert cards["shared"].get("importance", {}).get("temperature", 0.0) == 0.0
+
+
+def test_advice_of_validate_creates_a_task_that_can_be_validated(device, tmp_path):
+    rows = draw_rows(200, 2).assign(energy=lambda rows: np.where(rows.energy > 40, "high", "low"))
+    rows.to_csv(tmp_path / "risk.csv", index=False)
+    options = "--target energy --drop noise --model logistic --privacy open --yes"
+    device.type_in("task", "new", "risk", "--data", tmp_path / "risk.csv", *options.split())
+    assert device.run("validate", "risk").code == Exit.REFUSED
+    advice = device.control.get("/models/risk/validation")["next"]
+    device.type_in(*shlex.split(advice)[1:], "--yes")
+    cards = {card["name"]: card for card in device.control.get("/tasks")["tasks"]}
+    assert cards["risk-validated"]["columns"] == cards["risk"]["columns"]
+    assert device.control.get("/models/risk-validated/validation")["state"] == "waiting"

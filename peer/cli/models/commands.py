@@ -8,6 +8,7 @@ import json
 import shlex
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +31,7 @@ from ...client.task_lookup import has_saved_task, load_saved_task, open_data_sou
 from ...reports.metric_display import describe_serving
 from ...terminal.output import get_output
 from ...text.errors import ControlError, Exit
-from ...text.formatting import format_bytes, plural
+from ...text.formatting import escape_unprintable, format_bytes, plural
 from ..output_option import OUTPUT_FILE
 from ..root_command import Command, Group
 from ..tasks.evaluation_options import OPTIONS, add_variant_options, resolve_variant
@@ -250,6 +251,7 @@ def export(
         can_reveal_rows,
         list_derived_inputs,
         list_encoded_inputs,
+        prepare_export,
         serialize_model,
     )
     from ...reports.card_html import render_model_card
@@ -292,6 +294,8 @@ def export(
         out.note(
             "This device serves the auto model, which can reveal its rows. The file holds the shared model, unless you add --use auto."
         )
+    exported, warning = prepare_export(stored.model, form)
+    stored = replace(stored, model=exported)
     card = _build_model_card(stored, out.home)
     content = serialize_model(stored.model, form, card, stored.conventions)
     files = {target: content}
@@ -318,6 +322,8 @@ def export(
     if stored.version is not None:
         result["model_version"] = stored.version
     out.print_result(result, summary)
+    if warning is not None:
+        click.echo(escape_unprintable(warning), err=True)
     if not out.is_json:
         out.note(f"model: {stored.about()}")
         if stored.fallback_note:
@@ -353,9 +359,10 @@ def export(
 
 def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
     """Build the model card, which records the model's description, participants and scores."""
-    from ...client.training_rows import describe_risk_model
+    from ...client.training_rows import describe_test_results
     from ...consent.disclosures import Kind
     from ...consent.task_disclosures import derive_task_record
+    from ...schemas.task_headline import is_training
     from .participants import list_participants, load_device_names
 
     record = derive_task_record(stored.task)
@@ -380,6 +387,9 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
         scores |= {"now": points[-1].now, "exchanges": points[-1].exchanges}
     if stored.per_target:  # The stored scores are those of the first target.
         scores |= {"alone": None, "now": by_target.get(stored.task.target.name)}
+    if stored.model.about.get("variant", "shared") != "shared":
+        scores |= {"now": None, "network": None}  # These are the shared model's.
+    results = describe_test_results(home, stored, is_training=bool(live and is_training(live)))
     epsilon = stored.task.epsilon
     if round(stored.result.facts["peers"]) == 1:
         epsilon = None  # The local model of a task that still waits has no noise.
@@ -395,8 +405,8 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
         "encoding": stored.task.encoding,
         "epoch": stored.epoch,
         "took_part": list_participants(home, stored, names),
-        "scores": scores,
-        **describe_risk_model(home, stored),
+        **results,
+        "scores": scores | results.get("scores", {}),
         **_describe_site_validation(stored, names),
         "made": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
         "version": __version__,

@@ -357,6 +357,7 @@ def _describe_unused_columns(task: Task, table: TableSchema) -> list[str]:
     task's features.
     """
     used = {*table.dropped, task.target.name, *(column.origin for column in task.columns)}
+    used.update(task.local_columns or ())
     unused = [column for column in table.profile.columns if column.name not in used]
     if not task.has_target or not unused:
         return []

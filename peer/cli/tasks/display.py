@@ -229,12 +229,14 @@ def _format_inputs(task: Task) -> list[str]:
         ]
     else:
         lines = []
+    local = [f"{name}: read only on this device" for name in task.local_columns or ()]
     return [
         *lines,
         *(
             f"{source}: {description}"
             for source, description in describe_source_columns(task.columns).items()
         ),
+        *local,
     ]
 
 

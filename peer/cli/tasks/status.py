@@ -80,6 +80,8 @@ def build_task_block(
         runner = "Run" if is_author else "The author runs"
         score_details.append(f"{task.network_advice.text} {runner}: {task.network_advice.next}")
     details += [*score_details, *_list_notices(out, task), _describe_rows(task, served)]
+    if task.local_columns:
+        details.append(f"also reads {format_list(task.local_columns)}, only on this device")
     if task.unread:
         details.append(_describe_unread_rows(task.unread))
     if task.source_size:

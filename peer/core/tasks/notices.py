@@ -126,7 +126,8 @@ def amend_task(task_id: bytes, task: Task, notices: Iterable[TaskNotice]) -> Tas
     )
     if extended == task:
         return task
-    amended = replace(extended, amends=task_id)
+    # A peer that does not know `local_columns` must derive the same card.
+    amended = replace(extended, amends=task_id, local_columns=None)
     check_size(amended)
     if len(amended.encode()) > MAX_BODY_BYTES - CLUSTER_BYTES:
         raise OutOfBounds(f"its card would be longer than {MAX_BODY_BYTES - CLUSTER_BYTES:,} bytes")
@@ -140,7 +141,9 @@ def assign_cluster(task_id: bytes, task: Task, cluster: str | None) -> Task:
     `task_id` is the id of the original definition. Each copy has its own id, so clusters never
     exchange data or models.
     """
-    return task if cluster is None else replace(task, amends=task_id, cluster=cluster)
+    if cluster is None:
+        return task
+    return replace(task, amends=task_id, cluster=cluster, local_columns=None)
 
 
 def merge_proposals(task_id: bytes, task: Task, notices: Mapping[PeerId, TaskNotice]) -> Task:

@@ -36,14 +36,14 @@ from protocol.wire import WireError
 from ...text.install_advice import format_install_command
 from ..encoded_dataset import InputConventions, NumberConvention
 from ..errors import DataError
-from ..fitted_models import REGIONS, Classifier, Model, form_of
+from ..fitted_models import LOCAL_COLUMNS, REGIONS, Classifier, Model, form_of
 from ..input_limits import INPUT_LIMITS, add_own_sides, find_input_limits
 from ..pooled_classes import POOLED_CLASSES
 from ..stats.alarm_classes import FURTHEST_CLASSES
 from ..stats.sufficient_statistics import Floats
 from ..unfamiliar_inputs import restore_regions
 from ..variants.adapted_models import FORM as ADAPTED_FORM
-from ..variants.adapted_models import Adaptation, AdaptedModel
+from ..variants.adapted_models import Adaptation, AdaptedModel, remove_local_columns, select_part
 from ..variants.personalized_models import restore_correction
 from .category_values import Spellings
 from .onnx_tracer import SAMPLE_ROWS, OnnxGraph, gather_labels
@@ -81,13 +81,27 @@ def can_reveal_rows(model: Model) -> bool:
     return is_alone or model.about.get("variant", "shared") != "shared"
 
 
+def prepare_export(model: Model, form: str) -> tuple[Model, str | None]:
+    """Return the model that a format can hold, and a warning if it has local columns."""
+    names = ", ".join(model.local_columns)
+    if not names:
+        return model, None
+    if form in ("safetensors", "npz"):
+        return (
+            model,
+            f"The file holds this device's values of {names}, which otherwise never leave it.",
+        )
+    return remove_local_columns(model), f"The format {form} holds the model without {names}."
+
+
 def serialize_model(
     model: Model, form: str, card: Card, conventions: InputConventions | None = None
 ) -> bytes:
     """Serialize a model in the given format.
 
-    `card` is `model.describe()` plus any extra metadata, and `conventions` are those of the
-    training rows. Raises MissingExtra if the format's library is not installed.
+    `model` comes from `prepare_export`, `card` is its description plus any extra metadata, and
+    `conventions` are those of the training rows. Raises MissingExtra if the format's library is not
+    installed.
     """
     if model.task.forecast is not None and form not in ("safetensors", "npz"):
         raise DataError(
@@ -256,22 +270,21 @@ def build_model(
     if card["form"] == ADAPTED_FORM:
         shared = _build_part(task, card, arrays, "shared")
         base = _build_part(task, card, arrays, "base")
-        model = Adaptation.restore(shared, base, arrays).build_model(about)
+        n_columns = len(about.get(LOCAL_COLUMNS, ()))
+        model = Adaptation.restore(shared, base, arrays, n_columns).build_model(about)
     else:
         fill = np.array([c["fill"] for c in card["columns"]], dtype=np.float64)
         model = _instantiate(task, card, about, {**arrays, "fill": fill})
     if task.forecast is None:  # A forecast model checks its own shape.
         # Detect mismatched shapes now rather than at prediction time.
-        model.predict(np.zeros((1, len(task.columns))))
+        model.predict(model.build_inputs(np.zeros((1, len(task.columns))), {}))
     return model
 
 
 def _build_part(task: Task, card: Card, arrays: Mapping[str, Floats], part: str) -> Model:
     """Reconstruct one of the two models inside an adapted one."""
-    prefix = f"{part}."
-    own = {name.removeprefix(prefix): arrays[name] for name in arrays if name.startswith(prefix)}
     entry = card["parts"][part]
-    return _instantiate(task, entry, _select_about(entry), own)
+    return _instantiate(task, entry, _select_about(entry), select_part(arrays, part))
 
 
 def _instantiate(

@@ -1,19 +1,20 @@
 """The models of the variant `auto`: a base model with local trees, which yields to the shared model
 beyond the device's own range of values.
 
-`local_trees.py` fits them. Predictions use only operations that can be exported to ONNX.
+`local_trees.py` fits them. Predictions use only operations that can be exported to ONNX, except
+those with local columns, which `remove_local_columns` takes out.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Any, Final
+from dataclasses import dataclass, replace
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ..fitted_models import Classifier, Model
+from ..fitted_models import LOCAL_COLUMNS, Classifier, Model
 from ..models.linear import LogLinear
 from ..stats.sufficient_statistics import Floats
 from ..trees.extra_trees import ExtraTrees
@@ -34,6 +35,9 @@ FADES: Final = "fades_to_shared"
 stored without it keeps its correction at any distance.
 """
 
+PLAIN_VARIANT: Final = "variant_without_local_columns"
+"""The entry of `Model.about` that names the variant which a model is without its local columns."""
+
 TINY: Final = 1e-12
 
 
@@ -48,18 +52,78 @@ class LocalTrees:
     base_weight: float
     outputs: NDArray[np.int64]
 
+    def arrays(self) -> dict[str, Floats]:
+        outputs = self.outputs.astype(np.float64)
+        return self.trees.arrays() | {
+            "base_weight": np.array(self.base_weight),
+            "tree_outputs": outputs,
+        }
+
+    @classmethod
+    def from_arrays(cls, arrays: Mapping[str, Floats], n_inputs: int) -> LocalTrees:
+        trees = ExtraTrees.from_arrays(arrays, n_inputs)
+        return cls(trees, float(arrays["base_weight"]), arrays["tree_outputs"].astype(np.int64))
+
+
+class ColumnTrees(NamedTuple):
+    """Trees that also read indicators of the hashed `values` of one more local column."""
+
+    values: Floats
+    local: LocalTrees
+
+
+class TreeOutput(NamedTuple):
+    """The `change` (n, outputs) that trees add to `base_weight` times the base's prediction."""
+
+    base_weight: Floats | float
+    change: Floats
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Adaptation:
     """The shared model, the model that `best` has chosen, and the trees on the errors of that one.
 
     `own_range` (2, d) holds the bounds of each feature beyond which only other devices have rows.
+    Each of `columns` replaces the earlier trees for a row whose values so far are all known.
     """
 
     shared: Model
     base: Model
     own_range: Floats
     local: LocalTrees | None
+    columns: tuple[ColumnTrees, ...] = ()
+
+    def __setstate__(self, state: list[Any]) -> None:
+        Adaptation.__init__(self, *state)  # An earlier pickle lacks the last field.
+
+    @property
+    def has_trees(self) -> bool:
+        return self.local is not None or bool(self.columns)
+
+    def split_inputs(self, X: Floats) -> tuple[Floats, Floats | None]:
+        """Return the features, and the hashed values of any local columns that follow them."""
+        if not self.columns:
+            return X, None
+        return X[:, : len(self.base.fill)], X[:, len(self.base.fill) :]
+
+    def evaluate_trees(self, X: Floats, hashes: Floats | None) -> TreeOutput:
+        inputs = build_tree_inputs(self.base, X)
+        if self.local is None:
+            output = TreeOutput(1.0, np.zeros((len(X), 1)))
+        else:
+            output = TreeOutput(self.local.base_weight, self.local.trees.predict(inputs))
+        is_known = np.True_
+        for (values, local), column in zip(
+            self.columns, () if hashes is None else hashes.T, strict=False
+        ):
+            indicators = column[:, None] == values
+            is_known = is_known & indicators.any(axis=1, keepdims=True)
+            inputs = np.hstack([inputs, indicators])
+            output = TreeOutput(
+                np.where(is_known, local.base_weight, output.base_weight),
+                np.where(is_known, local.trees.predict(inputs), output.change),
+            )
+        return output
 
     def build_model(self, about: dict[str, Any]) -> Model:
         base = self.base
@@ -83,9 +147,10 @@ class Adaptation:
         for part, model in (("shared", self.shared), ("base", self.base)):
             arrays |= {f"{part}.{name}": array for name, array in model.arrays().items()}
         if self.local is not None:
-            arrays |= self.local.trees.arrays()
-            arrays["base_weight"] = np.array(self.local.base_weight)
-            arrays["tree_outputs"] = self.local.outputs.astype(np.float64)
+            arrays |= self.local.arrays()
+        for k, (values, local) in enumerate(self.columns):
+            own = local.arrays() | {"values": values}
+            arrays |= {f"column{k}.{name}": array for name, array in own.items()}
         return arrays
 
     def describe(self, model: Model) -> dict[str, Any]:
@@ -99,15 +164,25 @@ class Adaptation:
         return Model.describe(model) | {"form": FORM, "parts": parts, "predicts": formula}
 
     @classmethod
-    def restore(cls, shared: Model, base: Model, arrays: Mapping[str, Floats]) -> Adaptation:
+    def restore(
+        cls, shared: Model, base: Model, arrays: Mapping[str, Floats], n_columns: int
+    ) -> Adaptation:
         """Rebuild an adaptation. Raises KeyError or ValueError if the arrays are malformed."""
         arrays = {name: np.asarray_chkfinite(array) for name, array in arrays.items()}
-        local = None
-        if "base_weight" in arrays:
-            trees = ExtraTrees.from_arrays(arrays, 2 * len(base.fill))
-            outputs = arrays["tree_outputs"].astype(np.int64)
-            local = LocalTrees(trees, float(arrays["base_weight"]), outputs)
-        return cls(shared, base, arrays["own_range"], local)
+        n_inputs = 2 * len(base.fill)
+        local = LocalTrees.from_arrays(arrays, n_inputs) if "base_weight" in arrays else None
+        columns = []
+        for k in range(n_columns):
+            own = select_part(arrays, f"column{k}")
+            n_inputs += len(own["values"])
+            columns.append(ColumnTrees(own["values"], LocalTrees.from_arrays(own, n_inputs)))
+        return cls(shared, base, arrays["own_range"], local, tuple(columns))
+
+
+def select_part(arrays: Mapping[str, Floats], part: str) -> dict[str, Floats]:
+    """Return the arrays of one part of an adapted model, without the part's prefix."""
+    prefix = f"{part}."
+    return {name.removeprefix(prefix): arrays[name] for name in arrays if name.startswith(prefix)}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -118,12 +193,13 @@ class AdaptedRegressor(Model):
 
     def predict(self, X: Floats) -> NDArray[Any]:
         parts = self.adaptation
+        X, hashes = parts.split_inputs(X)
         inside = parts.clip(X)
         predicted: Floats = parts.base.predict(inside)
         floor = MIN_KEPT_FRACTION * predicted
-        if parts.local is not None:
-            change = parts.local.trees.predict(build_tree_inputs(parts.base, X))
-            predicted = parts.local.base_weight * predicted + change[:, 0]
+        if parts.has_trees:
+            base_weight, change = parts.evaluate_trees(X, hashes)
+            predicted = np.squeeze(base_weight) * predicted + change[:, 0]
         shared: Floats = parts.shared.predict(X)
         at_edge: Floats = parts.shared.predict(inside)
         if isinstance(parts.shared, LogLinear):  # Its predictions are positive, and multiply.
@@ -154,11 +230,12 @@ class AdaptedClassifier(Classifier):
         parts = self.adaptation
         assert isinstance(parts.shared, Classifier)
         assert isinstance(parts.base, Classifier)
+        X, hashes = parts.split_inputs(X)
         inside = parts.clip(X)
         adapted = parts.base.predict_proba(inside) + TINY
-        if parts.local is not None:
-            change = parts.local.trees.predict(build_tree_inputs(parts.base, X))
-            adapted = _move_probability(adapted, change, parts.local)
+        if parts.has_trees:
+            outputs = (parts.local or parts.columns[0].local).outputs
+            adapted = _move_probability(adapted, parts.evaluate_trees(X, hashes), outputs)
         weight = 1.0 / (1.0 + np.square(parts.measure_distances(X)))
         mixed = weight * adapted + (1.0 - weight) * parts.shared.predict_proba(X)
         return np.where(self.is_known, np.log(mixed), -np.inf)
@@ -173,21 +250,42 @@ class AdaptedClassifier(Classifier):
 AdaptedModel = AdaptedClassifier | AdaptedRegressor
 
 
+def remove_local_columns(model: Model) -> Model:
+    """Return the model that the device would serve if its file had no local columns."""
+    if not isinstance(model, AdaptedModel) or not model.local_columns:
+        return model
+    about = {name: value for name, value in model.about.items() if name != LOCAL_COLUMNS}
+    about["variant"] = about.pop(PLAIN_VARIANT)
+    if about["variant"] == "auto":
+        return replace(model.adaptation, columns=()).build_model(about)
+    del about[FADES]
+    return replace(model.adaptation.base, about=model.adaptation.base.about | about)
+
+
+def mark_local_rows(model: Model, inputs: Floats) -> NDArray[np.bool_]:
+    """Return a mask of the rows that a model predicts with at least one local column."""
+    if not isinstance(model, AdaptedModel) or not model.local_columns:
+        return np.zeros(len(inputs), dtype=bool)
+    return np.isin(inputs[:, len(model.fill)], model.adaptation.columns[0].values)
+
+
 def build_tree_inputs(base: Model, X: Floats) -> Floats:
     """Return the imputed features, followed by an indicator of each one's missing values."""
     return np.concatenate([base.filled(X), np.isnan(X).astype(np.float64)], axis=1)
 
 
-def _move_probability(probabilities: Floats, change: Floats, local: LocalTrees) -> Floats:
-    """Apply the trees' `change` to the shares of the device's own classes.
+def _move_probability(
+    probabilities: Floats, trees: TreeOutput, outputs: NDArray[np.int64]
+) -> Floats:
+    """Apply the trees to the shares of the device's own classes, which are the `outputs`.
 
     The best of them keeps its rank against the classes that were learned from others.
     """
-    before = probabilities[:, local.outputs]
+    before = probabilities[:, outputs]
     shares = before / before.sum(axis=1, keepdims=True)
-    shares = np.maximum(local.base_weight * shares + change, MIN_KEPT_FRACTION * shares)
+    shares = np.maximum(trees.base_weight * shares + trees.change, MIN_KEPT_FRACTION * shares)
     after = shares * before.max(axis=1, keepdims=True) / shares.max(axis=1, keepdims=True)
-    placement = np.eye(probabilities.shape[1])[local.outputs]
+    placement = np.eye(probabilities.shape[1])[outputs]
     moved = np.where(placement.any(axis=0), after @ placement, probabilities)
     normalized: Floats = moved / moved.sum(axis=1, keepdims=True)
     return normalized

@@ -10,6 +10,7 @@ holds all copies of a row and all rows of a subject.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import product
 from typing import Final
 
@@ -20,13 +21,22 @@ from protocol.cards.tasks import Task
 
 from ..embeddings import find_embedding
 from ..encoded_dataset import Rows
-from ..fitted_models import Classifier, Model
+from ..fitted_models import LOCAL_COLUMNS, Classifier, Model
 from ..holdout import N_FOLDS, hash_columns, mark_common_rows, tie_groups
 from ..learned_ranges import estimate_deviations
 from ..stats.sufficient_statistics import Floats
 from ..trees.extra_trees import combine_trees, grow_trees
 from ..trees.forest import NO_THRESHOLD
-from .adapted_models import FADES, TINY, Adaptation, LocalTrees, build_tree_inputs
+from .adapted_models import (
+    FADES,
+    PLAIN_VARIANT,
+    TINY,
+    Adaptation,
+    ColumnTrees,
+    LocalTrees,
+    build_tree_inputs,
+)
+from .local_columns import select_columns
 from .personalization import find_seen_classes
 
 MIN_ROWS: Final = 20
@@ -101,22 +111,33 @@ def sample_rows(rows: Rows, limit: int = MAX_ROWS) -> Rows:
 
 
 def adapt_model(
-    shared: Model, base: Model, train: Rows, *, site_differs: bool = False
+    shared: Model,
+    base: Model,
+    train: Rows,
+    *,
+    site_differs: bool = False,
+    local_columns: Sequence[str] = (),
 ) -> Model | None:
     """Return `base` with local trees and limited to the own range, or None if it needs neither.
 
-    `site_differs` is True if personalization has found a correction.
+    `site_differs` is True if personalization has found a correction. The trees may read those of
+    the `local_columns` that `train` has.
     """
     if not can_have_trees(base.task):
         return None
     rows = sample_rows(train)
     trusts_own_trees = site_differs and base.task.is_auto_tuned and not _has_time_order(rows)
-    local = _fit_trees(base, rows, MIN_OWN_WEIGHT if trusts_own_trees else 0.0)
+    min_own_weight = MIN_OWN_WEIGHT if trusts_own_trees else 0.0
+    local, columns = _fit_trees(base, rows, min_own_weight, local_columns)
     own_range = _find_own_range(shared, rows)
-    if local is None and (base is shared or (own_range[1] == NO_THRESHOLD).all()):
+    is_plain = local is None and (base is shared or (own_range[1] == NO_THRESHOLD).all())
+    if is_plain and not columns:
         return None
     about = shared.about | {"variant": "auto", FADES: True}
-    return Adaptation(shared, base, own_range, local).build_model(about)
+    if columns:
+        about[LOCAL_COLUMNS] = list(columns)
+        about[PLAIN_VARIANT] = base.about.get("variant", "shared") if is_plain else "auto"
+    return Adaptation(shared, base, own_range, local, tuple(columns.values())).build_model(about)
 
 
 def assign_blocks(rows: Rows) -> NDArray[np.intp]:
@@ -154,17 +175,21 @@ def _find_own_range(shared: Model, rows: Rows) -> Floats:
     return np.where(shift > MIN_SHIFT * pooled + TINY, bounds, [[-NO_THRESHOLD], [NO_THRESHOLD]])
 
 
-def _fit_trees(base: Model, rows: Rows, min_own_weight: float) -> LocalTrees | None:
-    """Fit trees that improve `base`, or return None if validation shows no clear gain."""
+def _fit_trees(
+    base: Model, rows: Rows, min_own_weight: float, local_columns: Sequence[str]
+) -> tuple[LocalTrees | None, dict[str, ColumnTrees]]:
+    """Fit trees that improve `base`, or None if validation shows no clear gain. Also return the
+    trees of each local column that is kept.
+    """
     outputs: NDArray[np.int64] = np.arange(1)
     if isinstance(base, Classifier):
         outputs = np.flatnonzero(find_seen_classes(base, rows))
         rows = rows.take(np.flatnonzero(np.isin(rows.y, outputs)))
     if len(rows) < MIN_ROWS or not np.ptp(rows.y):
-        return None
+        return None, {}
     blocks = np.unique(assign_blocks(rows), return_inverse=True)[1]
     if blocks.max() + 1 < N_FOLDS:
-        return None
+        return None, {}
     if isinstance(base, Classifier):
         truth = (rows.y[:, None] == outputs).astype(np.float64)
         predicted = base.predict_proba(rows.X)[:, outputs] + TINY
@@ -178,30 +203,40 @@ def _fit_trees(base: Model, rows: Rows, min_own_weight: float) -> LocalTrees | N
             min_own_weight = 0.0
     errors = truth - predicted
 
-    inputs = build_tree_inputs(base, rows.X)
-    random = np.random.default_rng(0)
+    features = build_tree_inputs(base, rows.X)
     n_trees = min(max(ROWS_TIMES_TREES // len(rows), MIN_TREES), MAX_TREES)
     min_split_rows = max(MIN_SPLIT_ROWS, truth.size // CELLS_PER_SPLIT_ROW)
     inclusion = _compute_inclusion(rows, strata)
     row_weights = rows.weights / inclusion
-    changes = np.empty((2, *truth.shape))
-    parts = []
-    for (kind, target), fold in product(enumerate((errors, truth)), range(N_FOLDS)):
-        is_out = blocks % N_FOLDS == fold
-        X, Y = inputs[~is_out], target[~is_out]
-        sample = inclusion[~is_out] if inclusion.min() < 1.0 else None
-        parts.append(
-            grow_trees(X, Y, n_trees, min_split_rows, random, row_weights[~is_out], sample)
-        )
-        changes[kind, is_out] = parts[-1].predict(inputs[is_out])
-    changes[1] -= predicted
-
     scale = np.sqrt(rows.weights)[:, None]
-    weights = _choose_weights(scale * errors, scale * changes, blocks, min_own_weight)
-    if weights is None:
-        return None
-    trees = combine_trees(parts, weights.repeat(N_FOLDS) / N_FOLDS)
-    return LocalTrees(trees, 1.0 - float(weights[1]), outputs)
+
+    def grow(indicators: Floats) -> tuple[LocalTrees | None, Floats]:
+        inputs = np.hstack([features, indicators])
+        random = np.random.default_rng(0)
+        changes = np.empty((2, *truth.shape))
+        parts = []
+        for (kind, target), fold in product(enumerate((errors, truth)), range(N_FOLDS)):
+            is_out = blocks % N_FOLDS == fold
+            X, Y = inputs[~is_out], target[~is_out]
+            sample = inclusion[~is_out] if inclusion.min() < 1.0 else None
+            parts.append(
+                grow_trees(X, Y, n_trees, min_split_rows, random, row_weights[~is_out], sample)
+            )
+            changes[kind, is_out] = parts[-1].predict(inputs[is_out])
+        changes[1] -= predicted
+
+        weights = _choose_weights(scale * errors, scale * changes, blocks, min_own_weight)
+        if weights is None:
+            return None, scale * errors
+        trees = combine_trees(parts, weights.repeat(N_FOLDS) / N_FOLDS)
+        remaining = errors - np.tensordot(weights, changes, axes=1)
+        return LocalTrees(trees, 1.0 - float(weights[1]), outputs), scale * remaining
+
+    local, remaining = grow(np.empty((len(rows), 0)))
+    candidates = {
+        name: rows.local_values[name] for name in local_columns if name in rows.local_values
+    }
+    return local, select_columns(candidates, grow, remaining, blocks)
 
 
 def _compute_inclusion(rows: Rows, strata: NDArray[np.int64]) -> Floats:

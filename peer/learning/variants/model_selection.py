@@ -65,7 +65,9 @@ class ModelVariants:
         self._folds = folds
         self._local = local
         self._local_losses: Floats | None = None
-        self._alone: Model | None = None
+        self._alone: dict[tuple[str, ...], Model] = {}
+        self._adapted: dict[tuple[str, ...], Model | None] = {}
+        """Both hold only their last model, under the local columns that it was allowed."""
 
     def with_shared(
         self, shared: Model, fit_updated: Callable[[], Model | None] | None = None
@@ -86,31 +88,35 @@ class ModelVariants:
         class_weight: str = "none",
         threshold: float = 0.5,
         positive: str | None = None,
+        local_columns: tuple[str, ...] = (),
     ) -> Model:
         """Return the "shared" (federated), "personalized", "local", "best" or "auto" model, with
         the class weighting or the threshold on the class `positive` applied.
 
-        "alone" is the model that "auto" would be without the other devices.
+        "alone" is the model that "auto" would be without the other devices. Both may read the
+        `local_columns`.
         """
-        use = self.resolve(use)
+        use = self.resolve(use, local_columns)
         model = self.shared
         if use == "personalized":
             model = self._personalized[0]
         elif use == "local":
             model = self._local = self._local or self._fit_local(self.train)
         elif use == "auto":
-            assert self._adapted is not None
-            model = self._adapted
+            model = self._adapt(local_columns) or model
         elif use == "alone":
-            local = self.get("local")
-            model = self._alone = self._alone or adapt_model(local, local, self.train) or local
+            if local_columns not in self._alone:
+                local = self.get("local")
+                adapted = adapt_model(local, local, self.train, local_columns=local_columns)
+                self._alone = {local_columns: adapted or local}
+            model = self._alone[local_columns]
         if use != "shared":
             model = replace(model, about={**model.about, "variant": use})
         return apply_decision_rule(model, self.train, class_weight, threshold, positive)
 
-    def resolve(self, use: str) -> str:
+    def resolve(self, use: str, local_columns: tuple[str, ...] = ()) -> str:
         """Return the name of the model that a choice stands for at present."""
-        if use == "auto" and self._adapted is None:
+        if use == "auto" and self._adapt(local_columns) is None:
             return self._base_of_auto
         return self.best if use == "best" else use
 
@@ -184,11 +190,19 @@ class ModelVariants:
     def _personalized(self) -> tuple[Model, Floats]:
         return personalize(self._updated, self.train, self._validation)
 
-    @cached_property
-    def _adapted(self) -> Model | None:
-        base = self.get(self._base_of_auto)
-        is_corrected = self._personalized[0] is not self._updated
-        return adapt_model(self._updated, base, self.train, site_differs=is_corrected)
+    def _adapt(self, local_columns: tuple[str, ...]) -> Model | None:
+        if local_columns not in self._adapted:
+            base = self.get(self._base_of_auto)
+            is_corrected = self._personalized[0] is not self._updated
+            model = adapt_model(
+                self._updated,
+                base,
+                self.train,
+                site_differs=is_corrected,
+                local_columns=local_columns,
+            )
+            self._adapted = {local_columns: model}
+        return self._adapted[local_columns]
 
 
 def apply_decision_rule(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ...learning.score_fields import Assessment, Coefficient, ThresholdTable
 
 
-class ModelReport(Assessment, frozen=True):
+class ModelReport(Assessment, frozen=True, kw_only=True):
     """The test scores of all variants of a model, with comparisons and plot data for the variant
     used for predictions (`served`).
 

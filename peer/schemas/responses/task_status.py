@@ -129,6 +129,8 @@ class TaskStatus(ResponseModel, frozen=True):
     """True if a fault has prevented this task's description. `why` names it."""
     importance_intervals: dict[str, tuple[float, float]] | UnsetType = UNSET
     """The 95 % intervals of `importance`. A column whose interval includes 0 has no share."""
+    local_columns: list[str] | UnsetType = UNSET
+    """The text columns that only this device's served model reads."""
     created: int | UnsetType = UNSET
     training_progress: float | UnsetType = UNSET
     """The completed share of the gossip training that is under way. `is_settled` is then false."""

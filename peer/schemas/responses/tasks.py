@@ -165,6 +165,8 @@ class Task(ResponseModel, frozen=True, kw_only=True):
     cluster: str | UnsetType = UNSET
     extra_targets: list[str] | UnsetType = UNSET
     optional_columns: bool | UnsetType = UNSET
+    local_columns: list[str] | UnsetType = UNSET
+    """The text columns that each device may read for its own model. Nothing about them is sent."""
     definitions: TaskDefinitions | UnsetType = UNSET
     definition_lines: list[str] | UnsetType = UNSET
     """The derived columns and the population as text."""

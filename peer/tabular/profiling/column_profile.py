@@ -80,6 +80,8 @@ EARLY_S: Final = 6 * 3600
 events occur only at night.
 """
 
+TOO_MANY_VALUES: Final = "too many values"
+
 MIN_RECURRING_SHARE: Final = 1 / 3
 """Share of a column's different values that must recur for it not to be called free text. Even a
 column of towns has many that occur once.
@@ -584,7 +586,7 @@ class ColumnProfiler:
             n_recurring >= MIN_RECURRING_SHARE * len(self.distinct)
             and self.numbers <= MAX_INVALID_FRACTION * self.n_invalid
         ):
-            return ("too many values", CATEGORY)
+            return (TOO_MANY_VALUES, CATEGORY)
         if self.numbers:
             texts = "one text" if self.n_invalid == 1 else f"{self.n_invalid:,} texts"
             return (

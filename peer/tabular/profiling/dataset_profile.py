@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from protocol.cards.task_definitions import TaskDefinitions
-from protocol.cards.task_record import MAX_COLUMNS
+from protocol.cards.task_record import MAX_COLUMNS, MAX_LOCAL_COLUMNS
 from protocol.cards.tasks import DEFAULT_MIN_ROWS, MAX_CLASSES, Column, Target
 from protocol.model_registry import KINDS
 from protocol.wire import WireError
@@ -42,9 +42,10 @@ from ..mapping.column_names import UNIT_KEY_SUFFIX
 from ..mapping.column_request import ColumnRequest, MapCommand, request_study_column
 from ..mapping.mapped_table import map_table
 from ..mapping.unit_conversion import written_unit
-from ..train_test_split_keys import may_identify_subjects
+from ..train_test_split_keys import may_be_identifier, may_identify_subjects
 from .column_profile import (
     MAP_COMMAND,
+    TOO_MANY_VALUES,
     ColumnProfiler,
     ColumnReport,
     category_sort_key,
@@ -58,10 +59,12 @@ from .column_types import (
     ROWS_PER_CATEGORY,
     TEXT,
     accepts_encoded_features,
+    is_valid_category,
     make_date_columns,
     make_one_hot_columns,
 )
 from .column_warnings import describe_column
+from .high_cardinality_categories import is_personal_name
 from .number_format_inference import infer_column_formats
 from .profile_recodes import recode_classes, recode_column
 from .reshape_suggestions import propose_reshaping
@@ -96,11 +99,14 @@ class DataReport:
     notes: tuple[str, ...]
     units: dict[str, str] = field(default_factory=dict)
     """Units of the numeric columns, where the file states them."""
+    local_columns: tuple[str, ...] = ()
+    """The columns that are left out only for their many values, and seem to identify nobody."""
 
     def to_json(self) -> dict[str, Any]:
         """Return the report as JSON values, with the questions that its notes raise."""
         questions = msgspec.to_builtins(list_doubts(self.notes))
-        return asdict(self) | {"source": Source.parse(self.source).spelling, "questions": questions}
+        fields = {name: value for name, value in asdict(self).items() if name != "local_columns"}
+        return fields | {"source": Source.parse(self.source).spelling, "questions": questions}
 
     def list_many_valued(self) -> tuple[str, ...]:
         """Return the columns that are categories by declaration, despite their many values."""
@@ -123,6 +129,7 @@ class CardFields:
     alpha: float
     notes: tuple[str, ...] = ()
     uncounted: Collection[str] = ()
+    local_columns: tuple[str, ...] = ()
 
 
 def profile_source(
@@ -234,6 +241,18 @@ def _profile_table(
         problems,
         notes,
         _detect_units(table, columns),
+        _list_local_columns(profilers, first_block),
+    )
+
+
+def _list_local_columns(profilers: Sequence[ColumnProfiler], block: Block) -> tuple[str, ...]:
+    return tuple(
+        column.name
+        for column, cells in zip(profilers, block.columns, strict=True)
+        if column.find_exclusion_reason() == (TOO_MANY_VALUES, CATEGORY)
+        and not is_personal_name(column.name)
+        and not may_be_identifier(column.name, cells)
+        and is_valid_category(column.name)
     )
 
 
@@ -427,8 +446,15 @@ def derive_card_fields(
             target = _build_target(report, chosen, more_classes, min_classes)
         else:
             target = Target("", ())
+        local = [name for name in report.local_columns if name not in (*leave_out, *many_valued)]
         return CardFields(
-            tuple(columns), target, chosen, KINDS[chosen].alpha, tuple(notes), uncounted
+            tuple(columns),
+            target,
+            chosen,
+            KINDS[chosen].alpha,
+            tuple(notes),
+            uncounted,
+            tuple(local[:MAX_LOCAL_COLUMNS]),
         )
     except WireError as error:
         raise DataError(

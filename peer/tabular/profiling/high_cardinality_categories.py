@@ -34,13 +34,18 @@ on the task card.
 """
 
 
+def is_personal_name(name: str) -> bool:
+    """Return True if a column's name suggests that its values identify people."""
+    return bool(IDENTIFIER_NAME.search(name) or PERSONAL_NAME.search(name))
+
+
 def select_tree_categories(name: str, counts: Mapping[str, int], n_missing: int) -> list[str]:
     """Return the most frequent values of a text column, with "" for missing ones, or [] if it looks
     like free text or an identifier.
 
     `counts` gives the number of rows of each non-missing value.
     """
-    if IDENTIFIER_NAME.search(name) or PERSONAL_NAME.search(name):
+    if is_personal_name(name):
         return []
     frequent = count_frequent_categories(counts, n_missing)
     selected = sorted(frequent, key=lambda text: (-frequent[text], text))[:MAX_TREE_CATEGORIES]

@@ -66,7 +66,8 @@ class Field(ResponseModel, frozen=True):
     """One input field of the prediction form.
 
     A numeric field has the local minimum, maximum, typical value and histogram. A text field lists
-    the task's categories; any other value counts as "other", and an empty one as missing.
+    the task's categories; any other value counts as "other", and an empty one as missing. A field
+    that `is_local` takes any text, and only this device's model reads it.
     """
 
     name: str
@@ -78,6 +79,7 @@ class Field(ResponseModel, frozen=True):
     histogram: list[int]
     is_whole: bool
     texts: list[str]
+    is_local: bool
 
 
 class Form(ResponseModel, frozen=True):

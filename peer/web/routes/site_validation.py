@@ -23,6 +23,7 @@ from ...analytics.validation_report import (
     list_footnotes,
     read_report,
 )
+from ...core.events import TaskId
 from ...core.tasks.owner_decision import OwnerDecision
 from ...daemon.data_sources import has_chosen_split
 from ...home.config import TaskTable
@@ -32,6 +33,7 @@ from ...schemas.responses import Status, TaskStatus
 from ...schemas.responses import Task as TaskSummary
 from ...schemas.responses.validation import ValidationStatus
 from ...status.waits import WaitCause
+from ...tabular.mapping.column_names import fold_name
 from ...text.formatting import join_names
 from ..routing import json_route, resolve_task
 from ..static import HEADERS
@@ -84,7 +86,9 @@ def describe_validation(daemon: Daemon, request: Request) -> ValidationStatus:
     device = msgspec.convert(daemon.status(), Status)
     progress = next((each for each in device.tasks if each.id == summary.id), None)
     if not task.is_validated:
-        obstacle = _find_obstacle(task, summary, progress, device)
+        obstacle = _find_obstacle(
+            task, summary, progress, device, _suggest_new_task(daemon, task_id, task)
+        )
         if obstacle is None:
             return msgspec.structs.replace(status, state="available")
         return msgspec.structs.replace(status, why=obstacle[0], next=obstacle[1])
@@ -165,11 +169,27 @@ def _describe_own_rows(
     return sentences
 
 
+def _suggest_new_task(daemon: Daemon, task_id: TaskId, task: Task) -> str:
+    """Return the command that creates a validated task on the same columns, under another name."""
+    table = daemon.sources.table(task_id, task.name)
+    dataset = daemon.datasets.registry.find(table.source) if table.source else None
+    options = ["--privacy", "sums", "--updates", "per-site", "--validate"]
+    if dataset is None or task.definitions is not None:
+        return f"create a task of another name with {' '.join(options)}"
+    target = task.target.name
+    names = [target, *(column.origin for column in task.columns)]
+    used = {fold_name(table.map.get(name, name)) for name in names}
+    words = ["chinwag", "task", "new", f"{task.name}-validated", "--data", dataset.name]
+    words += ["--target", table.map.get(target, target), "--model", task.model]
+    words += [f"--drop={name}" for name in dataset.columns if fold_name(name) not in used]
+    return shlex.join([*words, *options])
+
+
 def _find_obstacle(
-    task: Task, summary: TaskSummary, progress: TaskStatus | None, device: Status
+    task: Task, summary: TaskSummary, progress: TaskStatus | None, device: Status, new_task: str
 ) -> tuple[str, str | None] | None:
     """Return the reason why this device cannot request a task's validation now and a remedy, or
-    None if it can.
+    None if it can. `new_task` is the remedy if no revision would help.
     """
     name = shlex.quote(task.name)
     obstacle = find_validation_obstacle(task)
@@ -178,10 +198,10 @@ def _find_obstacle(
         if task.has_private_sums and "per-site" in obstacle:
             remedy = f"chinwag task revise {name} --updates per-site"
         elif "per-site" in obstacle:
-            remedy = "create the task again with --updates per-site --validate"
+            remedy = new_task
         return f"{task.name} cannot be validated: {obstacle}.", remedy
     if summary.is_closed:
-        return f"{task.name} is closed.", "create the task again with --validate"
+        return f"{task.name} is closed.", new_task
     if summary.maintainer != device.peer:
         author = summary.maintainer_name or "a member that takes it over"
         return (

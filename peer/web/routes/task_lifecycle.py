@@ -15,6 +15,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
+from protocol.cards.local_columns import list_local_columns
 from protocol.cards.task_record import MAX_EXPECTED
 from protocol.cards.task_revisions import is_covered_by_consent
 from protocol.cards.tasks import TASK, Task
@@ -287,6 +288,8 @@ class LifecycleEndpoints:
             # A contributor that has refused gossip must get the chance to take part again.
             _, contributors = self._daemon.node.ledger.state.get_latest(secure.task_id)
             participants = tuple(sorted({*participants, *contributors})[:MAX_EXPECTED])
+        local_columns = list_local_columns(basis, self._daemon.node.built_in_tasks)
+        basis = replace(basis, local_columns=local_columns or None)
         stores_statistics = len(lifecycle.versions.describe()) < MAX_CONTRIBUTORS
         latest_aggregate, _ = self._daemon.node.ledger.state.get_latest(task_id)
         try:

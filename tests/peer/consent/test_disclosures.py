@@ -64,6 +64,7 @@ OTHER_TASK_FIELDS = {
     "about",
     "columns",
     "target",
+    "local_columns",
     "has_adaptive_clipping",  # Its sums are part of what `epsilon` covers.
     "alpha",
     "protocol",

@@ -1,7 +1,6 @@
 """Explanations of single rows, against closed forms and against LightGBM."""
 
-import pickle
-
+import joblib
 import lightgbm
 import numpy as np
 import pandas as pd
@@ -51,7 +50,7 @@ def test_sampled_contributions_add_up_and_find_the_curve():
     model = GossipRegressor("ridge", personalize="auto").fit(X, y)
     row = pd.DataFrame({"a": [-2.0], "b": [0.0], "c": [1.0], "ward": ["east"]})
     model.predict(row)
-    before = pickle.dumps(model)
+    before = joblib.hash(model)
     [found] = model.explain(row, X)
     assert found.value == pytest.approx(model.predict(row)[0])
     assert found.average == pytest.approx(model.predict(X).mean())
@@ -59,7 +58,7 @@ def test_sampled_contributions_add_up_and_find_the_curve():
     assert found.contributions == pytest.approx({"a": 3, "b": 0, "c": 0, "ward": -1}, abs=0.7)
     assert next(iter(found.contributions)) == "a"
     assert model.explain(row, X) == [found]
-    assert pickle.dumps(model) == before
+    assert joblib.hash(model) == before
 
 
 @pytest.mark.parametrize("load", [load_diabetes, load_breast_cancer, load_wine])

@@ -197,3 +197,15 @@ def test_model_can_be_beaten_only_if_a_perfect_one_could_win(n_rows, n_errors, c
     comparison = Comparison({"perfect": read_columns(0), "noisy": read_columns(3)}, rows, rows)
     assert comparison.can_be_beaten("noisy") == can_lose
     assert (comparison.judge("perfect", "noisy") == "better") == can_lose
+
+
+@pytest.mark.parametrize(
+    ("n_rows", "n_events", "expected"),
+    [(40, 2, (3, "yes", 300)), (6, 0, (2, None, 10)), (40, 5, None)],
+)
+def test_shortage_estimates_the_rows_that_a_comparison_needs(n_rows, n_events, expected):
+    """A fifth of the rows is held out, and both parts have the same share of events."""
+    test = Rows(np.zeros((n_rows, 2)), (np.arange(n_rows) < n_events).astype(np.int64))
+    train = test.take(np.tile(np.arange(n_rows), 4))
+    found = Comparison({"a": build_classifier(1, 0)}, train, test).estimate_shortage(train, test)
+    assert expected == (found and (found.test_rows, found.label, found.rows))

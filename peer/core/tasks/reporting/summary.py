@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields
 from typing import Any, Final
 
+from protocol.cards.local_columns import list_local_columns
 from protocol.cards.task_revisions import accepts_proposals
 from protocol.cards.tasks import DEFAULT_MAX_ROWS, Column, Task, UnsupportedTask, settings_of
 from protocol.model_registry import KINDS
@@ -19,6 +21,7 @@ from ....learning.multi_model_tasks.consent_text import describe_structure
 from ....status.unsupported_tasks import describe_obstacle
 from ....status.waits import Wait, WaitCause
 from ....status.wording import Subject, describe_wait
+from ....text.formatting import format_list
 from ...events import TaskId
 from ..owner_decision import OwnerDecision
 from .consent_text import WAIVER_SCOPE, describe_removal, describe_withdrawal, disclosure_summary
@@ -175,7 +178,7 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
     target_range = [task.target.low, task.target.high]
     has_structure = task.has_submodels or task.cluster_names
     extra_targets = [target.name for target in task.extra_targets or ()]
-    return {
+    description = {
         "id": task_id.hex(),
         "name": task.name,
         "about": task.about,
@@ -221,6 +224,17 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
         "obstacle": None,
         "unknown": [],
     }
+    add_local_columns(description, list_local_columns(task, {}))
+    return description
+
+
+def add_local_columns(description: dict[str, Any], names: Sequence[str]) -> None:
+    """Name a task's local columns in its description and in its consent form."""
+    if names:
+        form = description["form"]
+        phrase = f"{format_list(names)} (read only on this device)"
+        form["also_reads"] = ", and ".join(filter(None, (form["also_reads"], phrase)))
+        description["local_columns"] = list(names)
 
 
 def _describe_definitions(task: Task) -> dict[str, Any]:

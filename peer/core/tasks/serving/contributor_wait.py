@@ -95,6 +95,7 @@ def mark_contributions(stored: Mapping[PeerId, Arrays]) -> dict[bytes, Contribut
 def changes_only_description(earlier: Task, later: Task) -> bool:
     """Return True if a revision has another description, and would give the same model."""
     # Fields are compared one by one, because a mixture of two valid cards may be invalid.
-    names = {field.name for field in fields(Task)} - {"about", "created", "expected", "amends"}
+    names = {field.name for field in fields(Task)}
+    names -= {"about", "created", "expected", "amends", "local_columns"}
     is_same = all(getattr(earlier, name) == getattr(later, name) for name in names)
     return earlier.about != later.about and is_same

@@ -112,9 +112,10 @@ def test_only_a_loss_gets_advice(summarize, verdict):
 
 def test_few_test_rows_are_named_as_the_reason(summarize):
     fields = {"versus_baseline": "unclear", "test_rows": 7, "lacks_test_rows": True}
+    fields["shortage"] = {"test_rows": 3, "label": "leak", "rows": 250}
     untested = summarize(assessment=assess(0.9, "unclear", **fields))
     assert "too few test rows" in untested.outcome
-    assert "7 rows" in untested.caveat
+    assert all(fact in untested.caveat for fact in ("3 ", "leak", "250"))
     assert "12 test rows" in summarize(assessment=assess(0.9, "unclear", test_rows=12)).caveat
     assert summarize(assessment=assess(0.9, "unclear", test_rows=300)).caveat == ""
     assert summarize(assessment=assess(0.99, "better", test_rows=12)).caveat == ""
