@@ -14,7 +14,7 @@ from msgspec import Struct, field
 from protocol.tensors import Arrays
 
 from ..core.jobs import Job, JobDone, JobResult, RowsOpened
-from ..core.model_jobs import ModelQuery
+from ..core.model_jobs import ModelQuery, UseModel
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
@@ -60,6 +60,7 @@ class ReadSettings(SnapshotSettings, total=False):
 
     map: Mapping[str, str]
     share_rare_columns: bool
+    local_columns: Sequence[str]
     view: str | None
     """The id of stored rows to load instead of the files."""
 
@@ -318,3 +319,12 @@ class ModelReviewed(JobResult, frozen=True):
 
 class ReviewModel(ModelQuery[ModelReviewed], frozen=True):
     """List the held-out rows that the served model misclassifies."""
+
+
+def needs_opened_rows(job: Job[JobResult]) -> bool:
+    """Return True if a task's rows must have been read before a job can run."""
+    if isinstance(job, UseModel):
+        return job.needs_rows
+    if isinstance(job, RenewModel):
+        return job.settings is None
+    return not isinstance(job, OpenRows)
