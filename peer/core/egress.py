@@ -122,6 +122,8 @@ class EgressGate:
         """Tells whether the release rule holds back an open task. The device still takes part in
         it, which tells the others that its owner has agreed.
         """
+        self.find_columns: Callable[[TaskId], tuple[str, ...]] = lambda task: ()
+        """Returns the local columns that a task has read."""
         self._minute_of = config.minute_of
         self._last: dict[Subject, float] = {}
         self._admissions: dict[bytes, _Admission] = {}
@@ -367,13 +369,12 @@ class EgressGate:
         id to cite in the audit log.
         """
         record = self._records.get(participation.task_id)
-        opened = participation.rows.opened if isinstance(participation, Participation) else None
         return Consent(
             participation.task_id,
             participation.task.name,
             self.grant(participation),
             record.name if record else "",
-            () if opened is None else tuple(opened.columns),
+            self.find_columns(participation.task_id),
         )
 
     def find_denial(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from random import Random
 
 from protocol.light_dataclasses import dataclass
@@ -12,6 +13,7 @@ from .connections import ConnectionManager
 from .custom_models.training_coordinator import CustomModels
 from .deferred_writes import DeferredWrites
 from .egress import EgressGate
+from .events import TaskId
 from .exchange_coordinator import ExchangeCoordinator
 from .extension_router import ExtensionRouter
 from .forwarding.coordinator import Forwarding
@@ -78,6 +80,7 @@ def create_context(
     gate = EgressGate(
         saved, config, identity.key, lambda peer: view.name(PeerId(peer)), membership.guests
     )
+    gate.find_columns = partial(_find_columns, table)
     return NodeContext(
         me=me,
         config=config,
@@ -141,3 +144,11 @@ def create_parts(context: NodeContext, saved: Saved) -> NodeParts:
         pacer=UpdatePacer(context.table.supported, ledger),
         status=StatusReporter(context, connections, exchanges, forwarding, lifecycle),
     )
+
+
+def _find_columns(table: TaskTable, task: TaskId) -> tuple[str, ...]:
+    """Return the local columns that a task has read. A user's own script names none."""
+    known = table.supported.get(task)
+    if known is None or known.rows.opened is None:
+        return ()
+    return tuple(known.rows.opened.columns)

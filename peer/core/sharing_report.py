@@ -12,7 +12,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId
 
 from ..consent.grants import SESSION_REASONS, DenialReason
@@ -101,8 +100,10 @@ class SharingReporter:
         kind: ActivityKind = "custom" if task.task_id in context.table.custom else "task"
         partners = {*context.view.list_participants(task.task_id), *cohort}
         record = self._describe(kind, context.gate.get_consent(task), partners, obstacle)
-        is_secure = isinstance(task.task, Task) and task.task.has_private_sums
-        if not is_secure or len(partners | {context.me}) >= task.task.quorum:
+        built_in = context.table.supported.get(task.task_id)
+        if built_in is None or not built_in.task.has_private_sums:
+            return record
+        if len(partners | {context.me}) >= built_in.task.quorum:
             return record
         devices = [replace(each, obstacle=each.obstacle or TOO_FEW) for each in record.devices]
         return replace(record, devices=devices)

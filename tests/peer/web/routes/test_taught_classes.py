@@ -196,7 +196,7 @@ def test_deleted_example_leaves_the_secure_total_of_three_devices(tmp_path):
 
             [example] = (await get(north, "/media/birds/examples"))["examples"]
             await post(north, f"/media/birds/examples/{example['key']}/delete")
-            await approve(north)
+            # The rows are those of the first total again, so this update needs no approval.
             await wait_for_rows(daemons, n_rows)
             await until(north, lambda _: not find_traces(Home(tmp_path / "north"), "5123 77 4321"))
 
