@@ -32,7 +32,6 @@ from ..consent.grants import (
     find_denial_reason,
 )
 from ..consent.signed_grant import SignedGrant
-from ..tabular.mapping.column_names import ABSENT
 from .custom_models.checkpoints import StoreStep
 from .custom_models.training_run import CustomRun
 from .events import Action, Persist, Seconds, TaskId
@@ -593,11 +592,6 @@ class EgressGate:
             if self._lines and isinstance(action, Persist) and not _stores_only_steps(action):
                 actions[index] = Persist((*action.records, *self.take_audit_entries()))
         return actions
-
-
-def list_mapped_columns(names: Iterable[str], mapping: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the local names of those of a card's columns that a mapping reads."""
-    return tuple(mapping.get(name) or name for name in names if mapping.get(name) != ABSENT)
 
 
 def build_broadcast_entry(

@@ -16,7 +16,7 @@ from protocol.release_rule.statements import Status
 from protocol.studies.messages import Attempt, Readiness, StudyReport, StudyState
 
 from ...privacy.accounting import epsilon_to_rho
-from ..egress import NO_TERMS, Consent, list_mapped_columns
+from ..egress import NO_TERMS, Consent
 from ..events import Action, Seconds, Train, Trained
 from ..privacy_budgets import ROUNDING, BudgetExceeded
 from ..protocol_extension import NodeContext
@@ -25,7 +25,7 @@ from .jobs import DeleteStudyRows, ReadStudyRows, StudyFile, StudyViewTaken
 from .query_session import QuerySession
 from .release_groups import find_release_group, list_group_members
 from .star_sum_runner import StarSumRunner
-from .stored_state import TAKING_PART, Checkpoint, StudyLog
+from .stored_state import ABSENT, TAKING_PART, Checkpoint, StudyLog
 
 if TYPE_CHECKING:
     from ..release_rule.coordinator import LedgerCoordinator
@@ -103,14 +103,19 @@ class Member:
         is_granted = self.has_data or self.log.analyst == self.context.me
         enrolment = self.log.record.enrolment
         grant = NO_TERMS if enrolment is None else enrolment.grant
-        names = filter(None, [*(each.name for each in self.log.card.columns), self.log.card.person])
         return Consent(
             self.log.id,
             self.log.card.name,
             grant if is_granted else None,
             self.log.record.grant_name,
-            () if enrolment is None else list_mapped_columns(names, enrolment.mapping),
+            () if enrolment is None else self._list_read_columns(enrolment.mapping),
         )
+
+    def _list_read_columns(self, mapping: dict[str, str]) -> tuple[str, ...]:
+        """Return the local names of the columns that the study reads."""
+        card = self.log.card
+        names = filter(None, [*(column.name for column in card.columns), card.person])
+        return tuple(mapping.get(name) or name for name in names if mapping.get(name) != ABSENT)
 
     @property
     def is_running(self) -> bool:
