@@ -152,7 +152,9 @@ def test_answer_comes_first_and_the_rest_is_folded(
     navigate(window, "#/learning")
     window.wait_for_text("Metrics and variants")
     assert page.locator("main h2:visible").first.inner_text() == "Whose rows are in the model"
-    assert page.locator("figure:visible").count() == 1
+    importance = page.locator("section", has_text="Which columns matter most")
+    importance.wait_for()
+    assert page.locator("figure:visible").count() == 1 + importance.locator("figure").count()
     assert audit_page(page, "learning-folded", ["light"]) == []
     page.get_by_text("Metrics and variants").click()
     table = page.get_by_role("region", name="Scores in detail")
@@ -247,8 +249,8 @@ def test_owner_maps_a_column_and_a_label(group: list[Device], window: MonitoredW
     file.write_text(file.read_text().replace("rpm", "speed").replace("yes", "broken"))
     third.chinwag("task", "new", "wear", "--data", str(file), "--target", "fault", "--yes")
     navigate(window, "#/sharing")
-    offer = window.page.locator(".letter", has_text="Your table has no speed")
-    offer.get_by_label("speed is").select_option("rpm")
+    offer = window.page.locator(".letter", has_text="join the task wear")
+    offer.get_by_label("Your column for speed").select_option("rpm")
     offer.get_by_label("fault “yes”").select_option("broken")
     offer.get_by_text("Add your values").wait_for(state="detached")
     offer.get_by_text("Your newest three rows").wait_for()

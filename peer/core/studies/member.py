@@ -25,7 +25,7 @@ from .jobs import DeleteStudyRows, ReadStudyRows, StudyFile, StudyViewTaken
 from .query_session import QuerySession
 from .release_groups import find_release_group, list_group_members
 from .star_sum_runner import StarSumRunner
-from .stored_state import TAKING_PART, Checkpoint, StudyLog
+from .stored_state import ABSENT, TAKING_PART, Checkpoint, StudyLog
 
 if TYPE_CHECKING:
     from ..release_rule.coordinator import LedgerCoordinator
@@ -108,7 +108,14 @@ class Member:
             self.log.card.name,
             grant if is_granted else None,
             self.log.record.grant_name,
+            () if enrolment is None else self._list_read_columns(enrolment.mapping),
         )
+
+    def _list_read_columns(self, mapping: dict[str, str]) -> tuple[str, ...]:
+        """Return the local names of the columns that the study reads."""
+        card = self.log.card
+        names = filter(None, [*(column.name for column in card.columns), card.person])
+        return tuple(mapping.get(name) or name for name in names if mapping.get(name) != ABSENT)
 
     @property
     def is_running(self) -> bool:

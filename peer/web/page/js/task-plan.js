@@ -11,8 +11,8 @@ import { state } from "./state.js";
 
 const MAX_EXPECTED = 63; // A card names at most 64 devices, including its author.
 const PRIVACY_LABELS = {
-	sums: "Encrypted sums (secure aggregation)",
-	open: "Readable sums (open): the others can read the sums of a single device.",
+	sums: "Encrypted sums (secure aggregation): needs three devices or more.",
+	open: "Not encrypted (gossip): works from two devices on, and the others can read the sums of a single device.",
 };
 
 /**
@@ -36,13 +36,11 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 	function show(plan) {
 		const focused = [element, controls].some((part) => part.contains(document.activeElement)) && document.activeElement.id;
 		const confirm = { id: "confirm-open", type: "checkbox", checked: isConfirmed, onchange: (e) => (isConfirmed = e.target.checked) };
-		const isOpen = controls.querySelector("details")?.open;
 		preview.hidden = false;
 		if (JSON.stringify(plan) === JSON.stringify(shown)) return; // Replacing the controls would lose a click in progress.
 		shown = plan;
 		onPlan(plan);
 		controls.replaceChildren(renderChoices(plan, choose));
-		controls.querySelector("details")?.toggleAttribute("open", Boolean(isOpen));
 		preview.replaceChildren(
 			renderCardPreview(plan, dataset),
 			needsConfirmation(plan) ? renderOption(confirm, "I understand that the others can read this device’s sums.") : "",

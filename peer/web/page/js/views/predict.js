@@ -5,6 +5,7 @@ import { renderHistogram, renderTable } from "../charts.js";
 import { h, announce } from "../dom.js";
 import { renderAction } from "../waits.js";
 import { renderDisc } from "../disc.js";
+import { renderExplanation } from "../explanation.js";
 import { renderForecastAnswer } from "../forecast-view.js";
 import { renderDownloads, renderJointPrediction } from "../downloads.js";
 import { createMediaView } from "../media.js";
@@ -76,6 +77,12 @@ function renderVerticalTask(task) {
 	);
 }
 
+/** Say that a kept version answers instead of the newest model. */
+function renderPin(task) {
+	const history = task?.model_history;
+	return (history?.pinned ?? history?.held) != null && h("p", { class: "soft" }, `${history.summary} `, h("a", { href: `#/learning/${encodeURIComponent(task.name)}` }, "See the kept models"));
+}
+
 function renderForm(schema, reloadForm) {
 	const answer = h("div", { class: "answer" }),
 		hasRows = schema.columns.some((column) => column.usual != null),
@@ -88,6 +95,8 @@ function renderForm(schema, reloadForm) {
 		keepsOutliers = false, // It holds until the next change of a value.
 		lastText = "";
 	const show = (...parts) => {
+		if (isStale) return; // The inputs have changed again.
+		answer.setAttribute("aria-busy", "false");
 		answer.replaceChildren(...parts.filter(Boolean));
 		const warning = answer.querySelector(".trouble")?.innerText ?? "",
 			output = `${(answer.querySelector("tbody") ?? answer.firstChild).innerText} ${warning}`.trim();
@@ -96,14 +105,15 @@ function renderForm(schema, reloadForm) {
 	};
 	const showPrediction = async () => {
 		const numbers = schema.columns.filter(({ kind }) => kind === "number").map(({ name }) => name);
-		const question = { values, keep_outliers: keepsOutliers ? numbers : [] };
+		const question = { values: { ...values }, keep_outliers: keepsOutliers ? numbers : [] };
 		// The page's own status is not reloaded while the user types, and another device may have joined meanwhile.
 		const [output, { tasks }] = await Promise.all([post(`/predict/${schema.id}`, question), get("/status")]);
 		const task = tasks.find(({ id }) => id === schema.id) ?? tasks.find(({ name }) => name === schema.name);
 		const override = output.refusal && output.has_inputs && h("button", { type: "button", class: "button plain", onclick: () => requestPrediction(true) }, "The value is real: predict anyway");
 		const caveat = question.keep_outliers.length > 0 && h("p", { class: "trouble" }, "The model has learned from no such value, so it may be far off.");
 		if (caveat) output.now.margin = null; // It was measured on ordinary rows.
-		show(...renderOutput({ ...schema, isShared: Boolean(task) && isShared(task) }, output), override || caveat);
+		const why = !output.refusal && output.now.answer != null && Boolean(task && getCard(task)?.target) && renderExplanation(schema.id, question);
+		show(...renderOutput({ ...schema, isShared: Boolean(task) && isShared(task) }, output), override || caveat, renderPin(task), why);
 	};
 	const showError = async (error) => {
 		await reloadForm().catch(() => null); // The error below says enough.
@@ -112,6 +122,7 @@ function renderForm(schema, reloadForm) {
 	const requestPrediction = async (isConfirmed) => {
 		keepsOutliers = isConfirmed === true;
 		isStale = true;
+		answer.setAttribute("aria-busy", "true"); // The style then hides the previous answer.
 		if (isPending) return; // Keep one request in flight, then send the latest values.
 		isPending = true;
 		while (isStale) {
@@ -160,7 +171,8 @@ function renderForm(schema, reloadForm) {
 }
 
 /** Return a field's initial value: the typical local value, or the current date and time. */
-function getInitialValue({ kind, usual, low, high, texts, is_whole: isWhole }, hasRows) {
+function getInitialValue({ kind, usual, low, high, texts, is_whole: isWhole, is_local: isLocal }, hasRows) {
+	if (isLocal) return null;
 	if (kind === "number" && usual == null && hasRows) return null; // This device lacks the column, and zero would be a measurement.
 	const now = new Date(Date.now() - 60000 * new Date().getTimezoneOffset()).toISOString();
 	if (kind === "number") {
@@ -177,15 +189,15 @@ function createField(column, values, requestPrediction) {
 		label = h("label", { for: id }, name);
 	if (kind === "number") return createSlider(column, values, requestPrediction, id, label);
 	const input =
-		kind === "text"
+		kind === "text" && !column.is_local
 			? h(
 					"select",
 					{ id },
 					[...column.texts, OTHER_CATEGORY].map((text) => h("option", { value: text }, text || "(missing)")),
 				)
-			: h("input", { id, type: kind === "moment" ? "datetime-local" : kind });
+			: h("input", { id, type: kind === "moment" ? "datetime-local" : kind, placeholder: column.is_local && "optional" });
 	const sync = () => {
-		input.value = values[name];
+		input.value = values[name] ?? "";
 	};
 	input.addEventListener("input", () => {
 		values[name] = input.value || null;
@@ -246,7 +258,7 @@ function renderOutput(schema, output) {
 	const { refusal, imputed, targets } = output;
 	const hasAnswer = targets?.some(({ now }) => now.answer != null); // One target's alarm stands without the others.
 	if (refusal && !hasAnswer) return [h("h1", {}, renderTitle(schema), "No prediction."), h("p", { class: "trouble" }, refusal)];
-	const note = imputed.length > 0 && h("p", { class: "trouble" }, `Missing and imputed: ${formatList(imputed)}.`);
+	const note = imputed.length > 0 && h("p", { class: "trouble" }, `Not given, so the model has filled in a value: ${formatList(imputed)}.`);
 	const distance = output.is_distant && h("p", { class: "trouble" }, "A value lies beyond the training rows.");
 	return [...(targets ? renderTargets : renderPredictions)(schema, output), note, distance, refusal && h("p", { class: "trouble" }, refusal)];
 }
