@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection
 from contextlib import suppress
 from typing import Any
 
@@ -64,7 +63,7 @@ from .tasks.reporting.cell_warnings import (
     list_file_messages,
     list_ignored_columns,
 )
-from .tasks.reporting.consent_text import FROZEN_REMOVAL, describe_removal, fit_to_members
+from .tasks.reporting.consent_text import FROZEN_REMOVAL, describe_removal
 from .tasks.reporting.data_waits import find_file_wait, find_label_wait, is_file_unusable
 from .tasks.reporting.departure_advice import DepartureAdvisor
 from .tasks.reporting.participation_status import (
@@ -262,7 +261,6 @@ class StatusReporter:
         ledger = self._exchanges.secagg.ledger
         is_frozen = ledger.open_revisions.keeps_own_rows(participation.task_id)
         removal = FROZEN_REMOVAL if is_frozen else describe_removal(participation.task)
-        removal = fit_to_members(removal, self._list_capabilities())
         reporter = WithdrawalReporter(ledger.state, participation, status, now)
         withdrawal = reporter.describe(removal, is_frozen=is_frozen)
         changes: TaskStatus = {"withdrawal": withdrawal}
@@ -275,9 +273,6 @@ class StatusReporter:
         if status["is_forgotten"]:
             changes["is_forgotten"] = withdrawal.state == WithdrawalState.NEVER_SENT.value
         return changes
-
-    def _list_capabilities(self) -> list[Collection[str]]:
-        return [member["capabilities"] for member in self._lifecycle.versions.describe()]
 
     def _add_advice(
         self, participation: Participation, wait: Wait | None, now: Seconds
@@ -330,15 +325,10 @@ class StatusReporter:
         participants = describe_participants(
             [self._view.name(peer) for peer in self._view.neighbours]
         )
-        capabilities = self._list_capabilities()
         for known in self._table.list_newest():
             description = known.describe()
             if description["form"] is not None:
-                form = description["form"]
-                form["who"] = participants
-                form["details"] = [fit_to_members(text, capabilities) for text in form["details"]]
-            for field in filter(description.get, ("removal", "stopping")):
-                description[field] = fit_to_members(description[field], capabilities)
+                description["form"]["who"] = participants
             runnable = self._table.get_runnable(known.task_id)
             grant = None if runnable is None else self._gate.describe_grant(runnable)
             description["author_name"] = self._view.name(PeerId(known.task.author))

@@ -22,7 +22,6 @@ from protocol.versions import parse_version
 
 from ...client.network_view import fetch_network_view
 from ...client.responses import view_response
-from ...core.tasks.reporting.consent_text import fit_to_members
 from ...core.tasks.reporting.summary import describe
 from ...drafting.builder import Draft, build_task
 from ...drafting.model_choice import draft_network
@@ -195,8 +194,6 @@ def draft_card(
         out.print_info(*describe_expected_error(draft.task, table.profile.rows))
     out.print_info(*_describe_unused_columns(draft.task, table))
     summary: dict[str, Any] = describe(bytes(32), draft.task) | {"author": "", "created": None}
-    capabilities = [member.capabilities for member in network.members]
-    summary["stopping"] = fit_to_members(summary["stopping"], capabilities)
     return CardDraft(
         request,
         view_response(summary),

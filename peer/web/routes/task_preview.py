@@ -21,7 +21,7 @@ from protocol.studies.queries import MAX_DEFINITIONS
 from ...consent.disclosures import describe_update_policies
 from ...consent.short_forms import ShortForm, build_task_form
 from ...consent.task_disclosures import derive_task_record
-from ...core.tasks.reporting.consent_text import describe_removal, fit_to_members, list_published
+from ...core.tasks.reporting.consent_text import describe_removal, list_published
 from ...drafting.builder import Draft, build_task
 from ...drafting.model_choice import ModelQuestion, build_question, draft_network
 from ...drafting.network_view import NetworkView
@@ -187,8 +187,7 @@ def routes(daemon: Daemon) -> list[Route]:
         trees = suggest_tree_model(card)
         recommendation = Recommendation(trees, f"{TREE_ADVICE}.") if trees else None
         record = derive_task_record(task)
-        capabilities = [member["capabilities"] for member in status["members"]]
-        removal = fit_to_members(describe_removal(task), capabilities)
+        removal = describe_removal(task)
         return Plan(
             card=card,
             published=[*list_published(task), *describe_structure(task)],

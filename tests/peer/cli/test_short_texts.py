@@ -7,7 +7,6 @@ import pytest
 from peer.cli.consent.grant_display import format_fields
 from peer.cli.tasks.display import format_custom_card, name_requester
 from peer.client.responses import view_response
-from peer.core.tasks.reporting.consent_text import FADING_NOTE, fit_to_members
 from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.terminal.short_form import format_columns
 
@@ -69,11 +68,6 @@ def test_range_of_numbered_columns_hides_no_other_column():
     columns = [*(f"pixel_{number}" for number in range(64)), "postcode"]
     text = format_columns(view_response({"targets": ["digit"], "columns": columns}))
     assert text == "digit (the target), pixel_0 to pixel_63 (64 columns), postcode"
-
-
-def test_older_release_is_named_only_if_a_member_may_run_it():
-    assert fit_to_members(FADING_NOTE, [["training-runs"]]) == ""
-    assert fit_to_members(FADING_NOTE, [["training-runs"], []]) == FADING_NOTE
 
 
 def test_author_is_not_named_as_the_requester_of_its_own_task(chinwag, home):

@@ -6,12 +6,10 @@ What a task discloses is derived in `peer/consent/task_disclosures.py`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
 from typing import Any, Final
 
 from protocol.cards.task_revisions import list_categories
 from protocol.cards.tasks import Task
-from protocol.training_runs import TRAINING_RUNS
 
 from ....consent.disclosures import spell_number
 from ....consent.task_disclosures import count_values, derive_task_record, has_pairwise_products
@@ -23,10 +21,6 @@ FROZEN_REMOVAL: Final = (
     "Gossip has not begun, so the others use the last secure model, and this device's rows stay in it without a time limit. "
     "That model is replaced once every contributor has accepted or approved gossip, which exposes this device's totals, "
     "or once the author has returned to secure aggregation and enough other devices have new rows."
-)
-
-FADING_NOTE: Final = (
-    " While the software on one of them cannot do that, the influence of its rows only fades."
 )
 
 WAIVER_SCOPE: Final = "If this takes a waiver, it also exposes every later change to these rows, in all tasks, and cannot be undone."
@@ -131,7 +125,7 @@ def describe_removal(task: Task) -> str:
             return "The others then rebuild their model without its rows, within two hours at the latest."
         if task.protocol == "robust":
             return "What the others' model has learned from its rows fades as they go on training, and some of it may stay."
-        return f"The others train their model afresh without its rows as soon as they hear of this, and use the old one until then.{FADING_NOTE}"
+        return "The others train their model afresh without its rows as soon as they hear of this, and use the old one until then."
     when = f"as soon as {spell_number(task.quorum)} of them have new data, or sooner if you let them compute this device's sums"
     if task.has_submodels:
         when = "as soon as all of them have new data, or sooner if every owner gives up protection against the comparison of totals"
@@ -141,16 +135,6 @@ def describe_removal(task: Task) -> str:
         f"The others' next model is made without its rows, {when}. If fewer than {spell_number(task.thresholds.min_peers)} devices "
         "remain, they cannot make one, and its rows stay in their model."
     )
-
-
-def fit_to_members(text: str, capabilities: Iterable[Collection[str]]) -> str:
-    """Omit the note on fading rows from a consent text, unless a member may lack training runs.
-
-    `capabilities` has those of each member. One that this device has never met has none.
-    """
-    if all(TRAINING_RUNS in each for each in capabilities):
-        return text.replace(FADING_NOTE, "")
-    return text
 
 
 def list_published(task: Task) -> list[str]:
