@@ -122,7 +122,7 @@ def inspect_source(
             column["is_leaking"] = column["name"] in leaking
         if card:
             card["definitions"] = asdict(definitions)
-    unfit = {}
+    unfit: dict[str, str] = {}
     for key, (task, mapping) in tasks.items():
         try:
             locate_columns(
@@ -138,7 +138,7 @@ def inspect_source(
             unfit[key] = error.sentence
     about = {"source": source_label(source), "columns": columns, "said": overrides}
     about |= {"dataset": source_id(source), "layout": dict(table.source.layout)}
-    converted = table.dialect.converted
+    converted = None if table.dialect is None else table.dialect.converted
     if converted is not None and len(converted.sheets) > 1:
         about |= {"sheet": converted.part, "sheets": list(converted.sheets)}
     about["first_rows"] = _read_first_rows(source)

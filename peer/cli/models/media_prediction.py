@@ -78,7 +78,7 @@ class _PredictionColumns:
 
     def format(self, vectors: Sequence[NDArray[np.int16]]) -> list[list[str]]:
         X = np.array(vectors) / VECTOR_UNITS
-        output = apply_model(self.model, X, np.ones(len(X), dtype=bool))
+        output = apply_model(self.model, X, np.ones(len(X), dtype=bool), {})
         columns = format_predictions(self.model, output, self.style, self.with_probabilities)
         lines = [list(cells) for cells in zip(*columns, strict=True)]
         if not self.model.task.is_classification:

@@ -53,7 +53,7 @@ def _format_command(study: StudyReporter, entries: Mapping[str, str]) -> str:
 
 def _is_converted(log: StudyLog, file: StudyFile, doubt: ReadingDoubt) -> bool:
     """Return True if the owner has answered a doubt with a unit, which awaits the next refresh."""
-    frozen = log.record.frozen_under.get(log.record.version)
+    frozen = log.record.frozen_under.get(log.record.version or b"")
     return frozen is not None and any(
         frozen.mapping.get(key) != file.mapping.get(key) for key in doubt.if_no
     )
