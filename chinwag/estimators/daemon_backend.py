@@ -456,7 +456,7 @@ class _FitMonitor:
             if self._task.has_private_sums:
                 is_ready = self._has_aggregate(before, is_reloaded=is_reloaded)
             else:
-                is_ready = self._is_done(before)
+                is_ready = self._is_done(before, is_reloaded=is_reloaded)
             if is_ready:
                 if now.blocked:
                     return f"An update of this model is blocked: {_describe_wait(now)}."
@@ -529,7 +529,7 @@ class _FitMonitor:
         is_current = now.state == "running" and not (is_reading or now.unread)
         return is_trained and is_current and now.is_settled and read_served(now).is_converged
 
-    def _is_done(self, before: Saved | None) -> bool:
+    def _is_done(self, before: Saved | None, *, is_reloaded: bool) -> bool:
         if "weights" in self._task.parts:
             if before is not None or self._criteria.exchanges is not None:
                 first = self._first_round
@@ -545,6 +545,8 @@ class _FitMonitor:
             return True
         if not self._now.is_settled or (self._now.peers or 1) < 2:
             return False
+        if before is not None and not self._holds_submitted_rows(is_reloaded=is_reloaded):
+            return False
         new = read_saved(self._home).results.get((self._task_id, "statistics"))
         if (
             new is None
@@ -559,6 +561,12 @@ class _FitMonitor:
             or old.epoch != new.epoch
             or any(not np.array_equal(new.arrays[n], a) for n, a in old.arrays.items())
         )
+
+    def _holds_submitted_rows(self, *, is_reloaded: bool) -> bool:
+        """Return False while a new average may still be one of the earlier rows."""
+        now = self._now
+        has_grown = (now.rows, now.test_rows) != (self._before.rows, self._before.test_rows)
+        return (is_reloaded or has_grown) and read_served(now).own_rows != "outdated"
 
     def _count(self, name: str) -> int:
         """Return how much a daemon counter, such as "bytes_sent", has grown during this fit.
