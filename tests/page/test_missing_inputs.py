@@ -42,8 +42,7 @@ def fill_in_form(window, pump):
         cell = pump.sent[name] or ""
         with page.expect_response(re.compile("/predict/")), page.expect_response("**/status"):
             page.locator(f"#f-{name}").fill(cell if cell[:1].isdigit() else "")
-    page.evaluate("new Promise(done => requestAnimationFrame(() => setTimeout(done)))")
-    answer = page.locator(".answer")
+    answer = page.locator(".answer[aria-busy=false]")
     heading = answer.locator("h1").inner_text()
     [number] = [None] if "No prediction" in heading else re.findall(r"\d[\d.]*", heading)
     return judge(pump, number, answer.locator(".trouble").all_inner_texts())
