@@ -1,6 +1,5 @@
 """Explanations of single rows, against closed forms and against LightGBM."""
 
-import lightgbm
 import numpy as np
 import pandas as pd
 import pytest
@@ -66,6 +65,8 @@ def test_sampled_contributions_add_up_and_find_the_curve():
 
 @pytest.mark.parametrize("load", [load_diabetes, load_breast_cancer, load_wine])
 def test_contributions_of_boosted_trees_are_those_of_lightgbm(tmp_path, load):
+    import lightgbm
+
     X, y = load(return_X_y=True)
     model = GossipClassifier("boosted-classifier", settings={"size": 5, "patience": 0})
     if load is load_diabetes:
