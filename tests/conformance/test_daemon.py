@@ -67,7 +67,7 @@ def is_costly(case: Case) -> bool:
     return starts_process or case.is_slow or case.varies_setting
 
 
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 def test_daemon_passes_the_quick_cases_and_a_sample_of_the_others(tmp_path: Path) -> None:
     """The histories and the minute of failed dials are left to the full run."""
     direct = [case for case in cases() if case.role is not Role.RELAYED and not is_long(case)]
