@@ -46,6 +46,7 @@ NETWORK_ALLOWLIST = {
     "peer/local_api/api_client.py": "commands to the daemon, on loopback",
     "peer/local_api/training_script_client.py": "a training script's tensors to the daemon, on loopback",
     "peer/web/": "the daemon to its owner, on loopback",
+    "peer/operations/acceptance/vertical.py": "copies files in a thread, and opens no connection",
     "peer/operations/departures.py": "deletes files in a thread, and opens no connection",
     "peer/operations/descriptions/study_file_reviews.py": "waits for the trainer, and opens no connection",
     "peer/operations/standing/acceptor.py": "waits for requests, and opens no connection",
