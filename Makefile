@@ -4,7 +4,7 @@
 # make docs         Build the manual into build/site. A broken link or an unlisted page is an error.
 # make typing       Check the types for Windows and macOS.
 # make eslint       Lint the JavaScript of the web page. This needs Node and npm.
-# make slow         Run the tests that are marked slow, and the files in tests/slow_files.txt.
+# make slow         Run the tests that are marked slow or slow_file.
 # make versions     Run the unit tests on the other installed Python versions.
 # make lan          Test real daemons in network namespaces.
 # make page         Test the web page in Chromium. Screenshots go to build/page.
@@ -56,7 +56,6 @@ working = $(shell for p in $$(type -ap $(1)); do \
 UNITS := tests/protocol $(if $(GATE),tests/peer/learning tests/peer/tabular tests/peer/links,tests/peer --ignore=tests/peer/core)
 CONFORMANCE := tests/conformance/test_daemon.py tests/interop
 WITHOUT_SUITES := $(addprefix --ignore=,tests/lan tests/page $(CONFORMANCE))
-SLOW_FILES := $(shell grep '^tests/' tests/slow_files.txt)
 # The tests in these folders only compute. They start no daemon, and have no deadline in real time.
 UNTIMED := tests/benchmarks tests/fuzz tests/soak $(addprefix tests/peer/,analytics consent core drafting learning privacy tabular vertical worker)
 
@@ -112,7 +111,7 @@ eslint:
 JOBS ?= 2
 
 quick: .venv/tools
-	@$(PYTEST) $(WORKERS) $(JOBS) -m 'not slow' $(WITHOUT_SUITES) $(addprefix --ignore=,$(SLOW_FILES))
+	@$(PYTEST) $(WORKERS) $(JOBS) -m 'not slow and not slow_file' $(WITHOUT_SUITES)
 
 # Everything that `quick` leaves out, except that the gate omits the slow tests of the full run.
 SLOW = $(PYTEST) $(WORKERS) $(JOBS) -m '(slow$(if $(GATE), and not full_run)) or (slow_file and not slow)'

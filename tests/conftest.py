@@ -1,5 +1,5 @@
-"""Shared test configuration: Hypothesis profiles, the isolation of tests, the markers that come
-from lists of tests, and the rule that CI skips nothing.
+"""Shared test configuration: Hypothesis profiles, the isolation of tests, the marker of the full
+run, and the rule that CI skips nothing.
 """
 
 from __future__ import annotations
@@ -73,14 +73,11 @@ def load_node_ids(name: str) -> set[str]:
 @pytest.hookimpl(tryfirst=True)  # The marker must be in place before `-m` selects tests.
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     full_run_tests = load_node_ids("full_run.txt")
-    slow_files = load_node_ids("slow_files.txt")
     for item in items:
         function = item.nodeid.partition("[")[0]
         file = function.partition("::")[0]
         if not full_run_tests.isdisjoint((file, function, item.nodeid)):
             item.add_marker(pytest.mark.full_run)
-        if file in slow_files:
-            item.add_marker(pytest.mark.slow_file)
 
 
 def pytest_collection_finish() -> None:

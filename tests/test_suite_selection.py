@@ -52,11 +52,7 @@ def is_defined(node_id):
 
 
 def test_lists_name_existing_tests():
-    listed = [
-        *load_node_ids("full_run.txt"),
-        *load_node_ids("slow_files.txt"),
-        *rerun.load_reasons(),
-    ]
+    listed = [*load_node_ids("full_run.txt"), *rerun.load_reasons()]
     assert listed
     assert [node_id for node_id in listed if not is_defined(node_id)] == []
 

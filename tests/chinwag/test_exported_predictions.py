@@ -16,6 +16,8 @@ from peer.learning.export.formats import load
 from protocol.model_registry import KINDS
 from tests.feature_arrays import read_features
 
+pytestmark = pytest.mark.slow_file
+
 N_ROWS = 160
 LONG = "I have used the service once or twice, but I would not recommend it to my "
 PERSIAN = ["نمی\u200cدانم", "می\u200cخواهم", "بله"]

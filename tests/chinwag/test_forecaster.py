@@ -9,6 +9,8 @@ from chinwag import GossipForecaster, Network
 from scenarios.sources.synthetic_readings import generate_load
 from tests.promises.notebook import round_trip
 
+pytestmark = pytest.mark.slow_file
+
 
 def make_log(seed, days=21, **zone):
     times = pd.date_range("2026-03-10", periods=24 * days, freq="h", **zone)

@@ -34,6 +34,8 @@ from chinwag.estimators.backend_interface import NetworkUnavailable, StoppingCri
 from peer.learning.training.model_adapters import SklearnAdapter
 from protocol.model_registry import TABLE_KINDS
 
+pytestmark = pytest.mark.slow_file
+
 
 @pytest.fixture
 def rows() -> Any:

@@ -11,6 +11,8 @@ import chinwag
 from peer.home.config import Home, TaskTable, load_config, save_config
 from tests.peer.cli.models.test_predict import HEADER, ROWS, store_model
 
+pytestmark = pytest.mark.slow_file
+
 
 @pytest.fixture
 def home(tmp_path, capsys):

@@ -8,6 +8,8 @@ import pytest
 
 from chinwag import Study, StudyError
 
+pytestmark = pytest.mark.slow_file
+
 
 def make_people(n=600):
     rng = np.random.default_rng(4)

@@ -17,6 +17,8 @@ from peer.analytics.plans.log_export import write_plan
 from peer.analytics.plans.plan_file import parse_plan
 from peer.reports.journal_figures import choose_ticks
 
+pytestmark = pytest.mark.slow_file
+
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "analysis-plans.md"
 PLAN = re.search(r"```toml\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)[1]
 

@@ -8,6 +8,8 @@ from chinwag import Study, StudyError
 from peer.analytics.disclosure.report_rounding import round_answer
 from peer.analytics.display import format_csv, list_footnotes
 
+pytestmark = pytest.mark.slow_file
+
 
 def start(rows, **terms):
     return Study.local([rows.iloc[k::3] for k in range(3)], **terms)

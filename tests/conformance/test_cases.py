@@ -16,6 +16,8 @@ from .mutants.table import MUTANTS
 from .register import IDS, collect_ids, format_ids
 from .sentences import SENTENCE_CASES, iter_sentences, split_requirements
 
+pytestmark = pytest.mark.slow_file
+
 ROOT = Path(__file__).parents[2]
 
 DOCUMENT = ROOT / "protocol/conformance/COVERAGE.md"

@@ -31,6 +31,8 @@ from protocol.frames import message_frame
 from protocol.messages import Done, Ping
 from tests.conformance.arithmetic_clauses import ARITHMETIC, CHECKED_WITH
 
+pytestmark = pytest.mark.slow_file
+
 PASSED = [
     CaseOutcome(case, Behaviour.OK, Ending.NONE, "", 0.0) for case in cases() if find_level(case)
 ]

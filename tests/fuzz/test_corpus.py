@@ -19,6 +19,8 @@ from protocol.secagg import cohort_formation
 from .corpus_files import CORPUS, CRASHERS, load_inputs
 from .targets import TARGETS
 
+pytestmark = pytest.mark.slow_file
+
 MEBIBYTE = 1024 * 1024
 
 MAX_PEAK_BYTES = 8 * MEBIBYTE

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import os
 
+import pytest
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from hypothesis.strategies import binary, booleans, floats, integers, sampled_from
@@ -36,6 +37,8 @@ from protocol.messages import (
 
 from .connections import HELLO, INPUT_CLOSE_CODES, MAX_BUFFERED_BYTES
 from .oracle import CLOSED_BY_REMOTE, STAYS_OPEN, Role, predict_close
+
+pytestmark = pytest.mark.slow_file
 
 SAMPLE_MESSAGES = (Done(xid=b"d" * 16), Resolve(xid=b"r" * 16, task=b"t" * 32), Renew())
 JOIN_REQUEST = Join(token=b"t" * 16, name="n", key=b"k" * 32, proof=b"p" * 64)

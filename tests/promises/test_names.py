@@ -25,6 +25,8 @@ from protocol.moved import load_moves
 
 from . import notebook, promised
 
+pytestmark = pytest.mark.slow_file
+
 MOVED, RENAMED = load_moves()["modules"], load_moves()["attributes"]
 
 

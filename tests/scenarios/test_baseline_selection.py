@@ -12,6 +12,8 @@ from scenarios.bundled.algorithms import softmax_model
 from scenarios.reporting.progress import Progress
 from scenarios.scenario import ScenarioError, expand_cells
 
+pytestmark = pytest.mark.slow_file
+
 
 def merge(own, received, share=0.5):
     return (1 - share) * own.weights + share * received[0].weights

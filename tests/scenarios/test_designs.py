@@ -11,6 +11,8 @@ from scenarios.bundled.algorithms import d_psgd, epidemic_learning, softmax_mode
 from scenarios.reporting.progress import Progress
 from scenarios.scenario import ScenarioError, build_world, expand_cells, parse
 
+pytestmark = pytest.mark.slow_file
+
 MODEL = {"build": softmax_model.build, "train": softmax_model.train, "score": softmax_model.score}
 SMALL = {"seeds": [1], "baselines": [], "data": {"source": "iris"}, "peers": {"count": 4}}
 

@@ -21,6 +21,8 @@ from scenarios.reporting import report, results
 from scenarios.runner import ExecutorOptions
 from scenarios.scenario import ScenarioError, ScenarioFile, build_world, expand_cells, load, parse
 
+pytestmark = pytest.mark.slow_file
+
 TINY = """
 [scenario]
 about = "Four peers, a crash, two seeds."

@@ -21,6 +21,8 @@ from scenarios.scenario import (
 from scenarios.sim.simulator import Simulation
 from scenarios.upkeep.experiment import build_plan
 
+pytestmark = pytest.mark.slow_file
+
 MAX_HEADLINE = 110
 """The maximum headline length for which an entry of `scenario list` fits on one line of a wide
 terminal.

@@ -22,6 +22,8 @@ from scenarios.sim.simulator import START, Simulation, make_member_identity
 from scenarios.sim.trainer import SimulatedTrainer
 from scenarios.soak import generate_rows, make_secagg_card
 
+pytestmark = pytest.mark.slow_file
+
 SOON = 5.0
 
 

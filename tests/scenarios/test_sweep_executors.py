@@ -20,6 +20,8 @@ from scenarios.reporting import results
 from scenarios.runner import ExecutorOptions
 from scenarios.scenario import parse
 
+pytestmark = pytest.mark.slow_file
+
 pytest.importorskip("distributed", reason="needs the extra: pip install '.[sweep]'")
 
 ROOT = Path(__file__).parents[2]

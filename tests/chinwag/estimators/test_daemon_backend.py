@@ -35,6 +35,8 @@ from peer.text.errors import ControlError, Exit
 from protocol.cards.tasks import Column
 from scenarios.testbed.devices import WAIT_TIMEOUT_S, Device, provision_network, until
 
+pytestmark = pytest.mark.slow_file
+
 NAMES = ["sepal_length", "sepal_width", "petal_length", "petal_width"]
 
 

@@ -53,6 +53,8 @@ from peer.learning.export.formats import load
 from peer.learning.local_statistics import compute_statistics
 from protocol.model_registry import TABLE_KINDS
 
+pytestmark = pytest.mark.slow_file
+
 ESTIMATORS: dict[str, Any] = {
     "classifies": GossipClassifier,
     "estimates": GossipRegressor,

@@ -11,6 +11,8 @@ from sklearn.preprocessing import StandardScaler
 
 from chinwag import GossipRegressor, Network, Scenario
 
+pytestmark = pytest.mark.slow_file
+
 
 @pytest.fixture
 def houses():

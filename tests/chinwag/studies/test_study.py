@@ -18,6 +18,8 @@ from peer.privacy.mechanism import UNIT
 from peer.reports.plots import render_text
 from peer.tabular.dates.date_columns import parse_dates
 
+pytestmark = pytest.mark.slow_file
+
 
 def make_patients(n=900, seed=0):
     rng = np.random.default_rng(seed)

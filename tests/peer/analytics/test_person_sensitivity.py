@@ -10,6 +10,8 @@ from peer.analytics.queries.query_validation import build_frame
 from peer.analytics.queries.request_schemas import QuestionRequest
 from peer.privacy.mechanism import UNIT
 
+pytestmark = pytest.mark.slow_file
+
 TERMS = {
     "categories": {"group": ["a", "b", "c"], "y": [0, 1]},
     "ranges": {"x": (0, 10), "t": (0, 50)},

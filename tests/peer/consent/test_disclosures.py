@@ -27,6 +27,8 @@ from protocol.studies.study_definition import StudyCard
 from protocol.wire import WireError
 from tests.peer.consent.test_short_forms import LONG_ABOUT, count_words, make_study, make_task
 
+pytestmark = pytest.mark.slow_file
+
 OPTIONS = {
     # A card field: a value for it, and a pattern that the details must then match.
     "is_evaluated": (True, "held-out rows"),

@@ -31,6 +31,8 @@ from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.signed_envelopes import card_id, sign_card
 from scenarios.upkeep.secagg_test_network import Consortium
 
+pytestmark = pytest.mark.slow_file
+
 HOUR_S = 3600
 N_ROWS = 30
 TEXTS = (("ash", "elm", "fig", "oak", "yew"),) * 2

@@ -15,6 +15,8 @@ from scenarios.sim.simulator import START, NetworkConditions, PeerPlan, Simulati
 
 from .gossip.test_training_run_sync import CLASSES, draw_rows
 
+pytestmark = pytest.mark.slow_file
+
 
 def draw_regression(count, seed):
     X = np.random.default_rng(seed).normal(6.0, 1.0, (count, 2))

@@ -6,6 +6,8 @@ from peer.core import update_pacing
 from peer.core.events import LeaveTask
 from tests.soak.paced_loggers import PacedLoggers
 
+pytestmark = pytest.mark.slow_file
+
 POLICIES = ["immediate", "per-site", "batched"]
 
 

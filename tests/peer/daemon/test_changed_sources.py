@@ -27,6 +27,8 @@ from peer.worker.served_model import read_served_model
 from ..worker.job_builders import build_open_job
 from .test_served_models import TASK, TASK_ID
 
+pytestmark = pytest.mark.slow_file
+
 SEEDS = range(int(os.environ.get("CHINWAG_TEST_SEEDS", "1")))
 
 

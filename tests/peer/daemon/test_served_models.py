@@ -19,6 +19,8 @@ from protocol.cards.tasks import Column, Target
 
 from .test_newest_predictions import build_open_job
 
+pytestmark = pytest.mark.slow_file
+
 TASK = draft_task((Column("a", False),), Target("y", ()), "ridge")
 TASK_ID = bytes(32)
 

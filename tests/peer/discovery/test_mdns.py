@@ -22,6 +22,8 @@ from peer.discovery.interfaces import MULTICAST_GROUP, Interface
 from peer.discovery.mdns import NO_INTERFACE, Discovery
 from peer.discovery.multicast import GOODBYE_S, Multicast
 
+pytestmark = pytest.mark.slow_file
+
 LOOPBACK = ["127.0.0.1"]
 TIMEOUT_S = 60.0
 

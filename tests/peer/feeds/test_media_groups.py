@@ -12,6 +12,8 @@ from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
 from tests.peer.feeds.media import EMBEDDING, NumberEncoder, create_table, write_files
 
+pytestmark = pytest.mark.slow_file
+
 COLUMNS = tuple(Column(name, False) for name in EMBEDDING.name_columns(3))
 TASK = draft_task(COLUMNS, Target("class", ("cat", "fox", "owl")), "lda", 0.0)
 

@@ -25,6 +25,8 @@ from tests.peer.tabular.device_logs import (
     read_as_new_task,
 )
 
+pytestmark = pytest.mark.slow_file
+
 TASMOTA = {
     "Time": "2026-01-05T10:00:00",
     "ENERGY": {"TotalStartTime": "2025-01-01T00:00:00", "Total": 12.345, "Power": 41},

@@ -29,6 +29,8 @@ from peer.home.declined_tasks import DeclinedRequests
 from peer.home.store import Store, StoreBusy
 from protocol.membership.identity import found_network
 
+pytestmark = pytest.mark.slow_file
+
 ADA = found_network(b"r" * 32, b"a" * 32, b"p" * 32, time.time())
 BOB = found_network(b"R" * 32, b"A" * 32, b"P" * 32, time.time())
 

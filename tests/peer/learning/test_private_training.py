@@ -27,6 +27,8 @@ from protocol.cards.tasks import PRIVATE_MODELS, Column, Target
 from protocol.model_registry import KINDS
 from protocol.wire import OutOfBounds
 
+pytestmark = pytest.mark.slow_file
+
 UNDECLARED = [(None, None)] * 3
 
 

@@ -31,6 +31,8 @@ from peer.links.transport import MAX_CONNECT_ATTEMPTS, Transport
 from protocol.membership.certificates import _issue
 from protocol.membership.identity import Identity, found_network, issue_leaf, key_from_seed
 
+pytestmark = pytest.mark.slow_file
+
 NOW = int(time.time())
 FOUNDER = found_network(b"r" * 32, b"a" * 32, b"p" * 32, NOW)
 OTHER = found_network(b"R" * 32, b"A" * 32, b"P" * 32, NOW)

@@ -17,6 +17,8 @@ from protocol.membership.peer_records import PeerRecord, sign_record
 from tests.peer.daemon.local_daemons import ONE, make_member
 from tests.peer.relay.mosquitto import Mosquitto
 
+pytestmark = pytest.mark.slow_file
+
 TWO = make_member(ONE, b"q")
 
 

@@ -18,6 +18,8 @@ from peer.relay.published_tasks import ModelState, PublishedTask, PublishingGran
 
 from .mosquitto import Mosquitto
 
+pytestmark = pytest.mark.slow_file
+
 
 @pytest.fixture(params=[False, True], ids=["same loop", "selector thread"])
 def start_broker(request, tmp_path, monkeypatch):

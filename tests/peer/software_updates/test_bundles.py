@@ -16,6 +16,8 @@ from protocol.software_releases import Wheel
 from protocol.wire import WireError
 from tests.peer.software_updates.releases import ROOT, STRANGER, build_bundle, pin_root
 
+pytestmark = pytest.mark.slow_file
+
 
 @pytest.fixture
 def cache(tmp_path):

@@ -6,6 +6,8 @@ from peer.learning.errors import DataError
 from peer.tabular.io.table import read_table
 from peer.tabular.profiling.dataset_profile import profile_source
 
+pytestmark = pytest.mark.slow_file
+
 
 @pytest.mark.parametrize(
     ("cell", "holds"),

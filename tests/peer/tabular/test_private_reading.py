@@ -27,6 +27,8 @@ from protocol.cards.tasks import PRIVATE_MODELS, Column, Target, Thresholds
 from protocol.model_registry import KINDS
 from protocol.studies.queries import DATE_UNIT, StudyColumn
 
+pytestmark = pytest.mark.slow_file
+
 NAMES = ("patient", "age", "level", "ward", "seen", "outcome")
 
 RARE_CELLS = [

@@ -17,6 +17,8 @@ from peer.worker import dataset_registration, studies
 from peer.worker.dataset_registration import add_dataset, identify_budget, register_source
 from protocol.studies.queries import StudyColumn
 
+pytestmark = pytest.mark.slow_file
+
 
 def make_text(first=0, count=200):
     return "age,ward\n" + "".join(f"{20 + k / 10},{k % 3}\n" for k in range(first, first + count))

@@ -15,6 +15,8 @@ from peer.worker.task_snapshots import open_split
 from protocol.cards.forecasts import Forecast
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 
+pytestmark = pytest.mark.slow_file
+
 MIN_ROWS = 20
 
 

@@ -15,6 +15,8 @@ from protocol.cards.tasks import Column, Target, Thresholds
 
 from .job_builders import build_comparison
 
+pytestmark = pytest.mark.slow_file
+
 SINGLE = b"s" * 32
 SEVERAL = b"m" * 32
 ONE_TARGET = draft_task(

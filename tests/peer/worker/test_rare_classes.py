@@ -20,6 +20,8 @@ from peer.worker.jobs import fit_local_model
 from peer.worker.serving import ModelServer
 from scenarios.datasets import concatenate_rows
 
+pytestmark = pytest.mark.slow_file
+
 PLAIN = TaskTable().serving
 CLASSIFIERS = ["lda", "qda", "gaussian-nb", "logistic", "ridge-classifier", "svm"]
 CARD = {"name": "pumps", "target": "fault", "classes": ["no", "yes"]}

@@ -28,6 +28,8 @@ from scenarios.sim.simulator import make_member_identity
 
 from .job_builders import build_comparison, build_open_job
 
+pytestmark = pytest.mark.slow_file
+
 IDENTITY = make_member_identity(0)
 TASK = b"t" * 32
 REVISION = b"r" * 32

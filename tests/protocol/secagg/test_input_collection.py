@@ -21,6 +21,8 @@ from protocol.secagg.input_collection import (
 )
 from protocol.tensors import chunks, digest
 
+pytestmark = pytest.mark.slow_file
+
 TASK, POINT = b"t" * 32, bytes(32)
 
 

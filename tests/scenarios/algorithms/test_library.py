@@ -9,6 +9,8 @@ import chinwag
 from scenarios.experiments.user_code import check_functions, list_files
 from scenarios.scenario import BUILTIN_DIRECTORY, expand_cells, load
 
+pytestmark = pytest.mark.slow_file
+
 LIBRARY = BUILTIN_DIRECTORY / "algorithms"
 STAR = {"topology": [(0, leaf) for leaf in range(1, 6)]}
 

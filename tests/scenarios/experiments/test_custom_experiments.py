@@ -11,7 +11,7 @@ from chinwag import Scenario
 from peer.text.errors import ControlError
 from scenarios.scenario import ScenarioError
 
-pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+pytestmark = [pytest.mark.slow_file, pytest.mark.filterwarnings("error::UserWarning")]
 
 CODE = """
 import numpy as np

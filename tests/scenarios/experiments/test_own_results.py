@@ -13,6 +13,8 @@ from chinwag import Peer, Run, Scenario
 from scenarios.bundled.algorithms import d_psgd, softmax_model
 from scenarios.scenario import ScenarioError
 
+pytestmark = pytest.mark.slow_file
+
 MODEL = {"build": softmax_model.build, "train": softmax_model.train, "score": softmax_model.score}
 X, y = load_iris(return_X_y=True)
 

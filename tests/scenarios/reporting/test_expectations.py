@@ -11,6 +11,8 @@ from scenarios.runner import run_cell
 from scenarios.scenario import expand_cells, parse
 from scenarios.sim.peer_measurements import Coverage, GroupSpread, PeerMeasurements
 
+pytestmark = pytest.mark.slow_file
+
 SAMPLES: tuple[Sample, ...] = (
     (1.0, 0, 2, 1000, 0.2), (1.0, 1, 4, 2000, 0.6), (1.0, 2, 3, 1000, None),
     (2.0, 0, 6, 3000, 0.1), (2.0, 1, 8, 4000, 0.89), (2.0, 2, 6, 3000, 0.7),

@@ -17,6 +17,8 @@ from scenarios.scenario import build_world, expand_cells
 from scenarios.settings import FAULT_VALUE_BOUNDS, ScheduledFault
 from scenarios.testbed.runner import DaemonRun
 
+pytestmark = pytest.mark.slow_file
+
 KINDS = get_args(get_type_hints(ScheduledFault)["kind"])
 
 CRASH = {"kind": "crash", "at_s": 30, "peers": [1]}

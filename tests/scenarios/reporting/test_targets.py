@@ -15,6 +15,8 @@ from scenarios.reporting import result_comparison
 from scenarios.reporting.results import CellResult, share_targets
 from scenarios.scenario import ScenarioError
 
+pytestmark = pytest.mark.slow_file
+
 CODE = """
 import numpy as np
 

@@ -16,6 +16,8 @@ from scenarios.sim.invariants import GOSSIP_INVARIANTS
 from scenarios.sim.simulator import Fault, Latency, NetworkConditions, PeerPlan, Simulation, World
 from scenarios.soak import generate_rows
 
+pytestmark = pytest.mark.slow_file
+
 THREE = World(
     peers=tuple(PeerPlan(f"p{k}", generate_rows(k, 30, "lda")) for k in range(3)),
     test=generate_rows(9, 60, "lda"),

@@ -6,6 +6,8 @@ import pytest
 from chinwag import Scenario
 from scenarios.scenario import ScenarioError, expand_cells, partition_dataset
 
+pytestmark = pytest.mark.slow_file
+
 N_TRAIN = 60
 rng = np.random.default_rng(0)
 PICTURES = rng.integers(0, 256, (80, 3, 4, 4), np.uint8)

@@ -7,6 +7,8 @@ from scenarios.reporting.results import HOLDS
 from scenarios.runner import run_cell
 from scenarios.scenario import ScenarioError, build_world, expand_cells, parse, partition_dataset
 
+pytestmark = pytest.mark.slow_file
+
 
 def make_cell(protocol="", more="", data='source = "iris"', folder="."):
     text = (

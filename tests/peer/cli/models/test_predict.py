@@ -34,6 +34,8 @@ from protocol.signed_envelopes import card_id, sign_card
 
 from ...tabular.io.formats.test_workbooks import write_workbook
 
+pytestmark = pytest.mark.slow_file
+
 Run = Callable[..., Any]
 
 HEADER = "rpm,Temp,fault\n"

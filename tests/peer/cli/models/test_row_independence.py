@@ -39,6 +39,8 @@ from protocol.signed_envelopes import card_id, sign_card
 
 from .test_input_stream import run_batches
 
+pytestmark = pytest.mark.slow_file
+
 SEEDS = range(int(os.environ.get("CHINWAG_TEST_SEEDS", "4")))
 NAMES = ["key", "weight", "rate", "day"]
 DATE_PATTERNS = ["%d/%m/%Y", "%m/%d/%Y", "%d.%m.%y"]

@@ -24,6 +24,8 @@ from protocol.cards.task_requirements import ABILITIES
 from protocol.cards.tasks import DATE_PARTS, Column
 from protocol.model_registry import KINDS
 
+pytestmark = pytest.mark.slow_file
+
 Run = Callable[..., Any]
 
 CSV = (

@@ -14,6 +14,8 @@ from scenarios.sim.custom_models import Script
 from scenarios.sim.inputs_and_results import Fault
 from tests.peer.core.custom_models.app_simulation import AppSimulation
 
+pytestmark = pytest.mark.slow_file
+
 
 def simulate(examples, *, seconds_per_step=0.1, **options):
     simulation = AppSimulation(

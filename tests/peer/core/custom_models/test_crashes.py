@@ -14,6 +14,8 @@ from scenarios.sim.inputs_and_results import Fault
 
 from .round_simulation import build, finish, get_checkpoint, list_times
 
+pytestmark = pytest.mark.slow_file
+
 ROUNDS = 16
 BEST = 4
 CRASH_S = 2.0

@@ -21,6 +21,8 @@ from .round_simulation import (
     make_training_script,
 )
 
+pytestmark = pytest.mark.slow_file
+
 
 @pytest.fixture
 def sent(monkeypatch):

@@ -27,6 +27,8 @@ from .round_simulation import (
 )
 from .test_control_variates import get_weight, make_scripts
 
+pytestmark = pytest.mark.slow_file
+
 
 def make_counter(seconds, **fields):
     """Return a script whose weights count the epochs that they contain."""

@@ -21,6 +21,8 @@ from .round_simulation import (
     make_training_script,
 )
 
+pytestmark = pytest.mark.slow_file
+
 
 def restrict(simulation, every_s, at=0.0001):
     """Give the last host an interval at a time, and return that host."""

@@ -23,6 +23,8 @@ from .round_simulation import (
     simulate,
 )
 
+pytestmark = pytest.mark.slow_file
+
 PROTOCOLS = ["synchronous", "gossip", "robust"]
 
 

@@ -18,6 +18,8 @@ from scenarios.sim.inputs_and_results import Fault
 from .round_simulation import build, finish, get_checkpoint, list_times
 from .test_control_variates import get_weight, make_scripts
 
+pytestmark = pytest.mark.slow_file
+
 SIZE = 3001
 PROTOCOLS = [
     {"protocol": "synchronous", "optimizer": "momentum"},

@@ -12,6 +12,8 @@ from peer.operations.descriptions.connection_reports import ConnectionReporter
 from protocol.forwarding.messages import FORWARDING
 from scenarios.upkeep.secagg_test_network import Consortium
 
+pytestmark = pytest.mark.slow_file
+
 
 def restart(world, device, **settings):
     device.power_off(is_silent=False)

@@ -14,6 +14,8 @@ from protocol.stored_statistics import open_statistics
 from protocol.wire import WireError
 from scenarios.sim.simulator import START, Fault, PeerPlan, Simulation, World
 
+pytestmark = pytest.mark.slow_file
+
 COLUMNS = (Column("a", False), Column("b", False))
 
 # Each device is online together with one other at a time: 0 with 1, then 1 with 2, 2 with 3, and 3

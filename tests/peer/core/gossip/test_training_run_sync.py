@@ -23,6 +23,8 @@ from scenarios.sim.simulator import Fault, NetworkConditions, PeerPlan, Simulati
 from scenarios.upkeep.secagg_test_network import Consortium
 from tests.soak.released_devices import make_released_device
 
+pytestmark = pytest.mark.slow_file
+
 CLASSES = ("0", "1", "2")
 CENTRES = np.array([[0.0, 0.0], [3.0, 0.0], [6.0, 3.0]])
 

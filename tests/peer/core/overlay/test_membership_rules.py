@@ -12,6 +12,8 @@ from peer.core.overlay.invites import hash_token
 
 from .membership_network import DAY_S, Network
 
+pytestmark = pytest.mark.slow_file
+
 
 @pytest.fixture
 def network():

@@ -17,6 +17,8 @@ from tests.peer.core.tasks import test_lifecycle as task_lifecycle
 from .test_deleted_rows import delete_last_row, switch_off
 from .test_lifecycle import approve, requests, rows
 
+pytestmark = pytest.mark.slow_file
+
 
 class Classifiers(Consortium):
     def draw_rows(self, count):

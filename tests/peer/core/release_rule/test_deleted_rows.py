@@ -10,6 +10,8 @@ from protocol.cards.task_notices import NOTICES
 
 from .test_lifecycle import approve, requests, rows, start
 
+pytestmark = pytest.mark.slow_file
+
 
 def delete_last_row(world, device):
     kept = np.s_[:-1]

@@ -10,6 +10,8 @@ from protocol.cards.task_notices import NOTICES
 from protocol.signed_envelopes import card_id, sign_card
 from scenarios.upkeep.secagg_test_network import Consortium
 
+pytestmark = pytest.mark.slow_file
+
 
 def start(size, members=None, updates="batched"):
     world = Consortium(size)

@@ -9,6 +9,8 @@ from scenarios.upkeep.secagg_test_network import Consortium
 
 from .test_lifecycle import approve, block, requests, rows, start
 
+pytestmark = pytest.mark.slow_file
+
 
 def announcements(world):
     return [

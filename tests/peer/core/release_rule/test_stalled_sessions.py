@@ -12,6 +12,8 @@ from protocol.cards.task_record import WAKE_TIMEOUT_S
 from scenarios.upkeep.secagg_test_network import DAY_S, Consortium
 from tests.peer.core.secagg.test_absent_devices import assert_pooled, predict
 
+pytestmark = pytest.mark.slow_file
+
 
 def break_entries(device, fault):
     """Make a device announce another permit, or send no ENTRY, until it restarts."""

@@ -17,6 +17,8 @@ from scenarios.upkeep.secagg_test_network import DAY_S, MIN_ROWS, Consortium
 
 from .test_lifecycle import approve, block, requests, rows
 
+pytestmark = pytest.mark.slow_file
+
 WAIT_S = int(DAY_S)
 
 

@@ -21,6 +21,8 @@ from tests.soak.lifecycle_soak import InvariantViolation
 from tests.soak.studies import SimulatedStudy
 from tests.soak.study_privacy_soak import check_exposure, check_spending
 
+pytestmark = pytest.mark.slow_file
+
 MEAN = {"kind": "mean", "columns": ["u"]}
 
 

@@ -2,10 +2,14 @@
 up.
 """
 
+import pytest
+
 from peer.core.studies.coordinator import Studies
 from peer.learning.encoded_dataset import Rows
 from peer.operations.descriptions.study_reports import StudyReporter
 from tests.peer.core.studies.test_coordinator import MEAN, start_study
+
+pytestmark = pytest.mark.slow_file
 
 
 def make_reporter(study, device, *arguments):

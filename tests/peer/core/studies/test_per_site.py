@@ -18,6 +18,8 @@ from scenarios.upkeep.secagg_test_network import Consortium
 from tests.peer.core.studies.test_coordinator import MEAN, assert_pooled_mean, report, start_study
 from tests.soak.studies import SimulatedStudy
 
+pytestmark = pytest.mark.slow_file
+
 
 def describe(study, number):
     analyst = study.analyst

@@ -10,6 +10,8 @@ from peer.core.studies.commands import find_repeat
 from scenarios.upkeep.secagg_test_network import Consortium
 from tests.soak.studies import SimulatedStudy
 
+pytestmark = pytest.mark.slow_file
+
 
 def start_study():
     world = Consortium(3)

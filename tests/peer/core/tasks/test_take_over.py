@@ -10,6 +10,8 @@ from protocol.cards.task_notices import NOTICE, NOTICES, TaskNotice
 from protocol.signed_envelopes import card_id, sign_card
 from scenarios.upkeep.secagg_test_network import Consortium
 
+pytestmark = pytest.mark.slow_file
+
 
 @pytest.fixture
 def fleet():

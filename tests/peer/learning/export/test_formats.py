@@ -26,6 +26,8 @@ from protocol.model_registry import MODELS
 from tests.feature_arrays import read_features
 from tests.onnx_sessions import InferenceSession
 
+pytestmark = pytest.mark.slow_file
+
 CLASSES = ("low", "middle", "high", "never seen")
 HAVE_NO_ESTIMATOR = {
     name for name, kind in KINDS.items() if type(kind).as_sklearn is Kind.as_sklearn

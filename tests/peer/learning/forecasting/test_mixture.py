@@ -13,6 +13,8 @@ from peer.learning.forecasting.series import Series
 from protocol.cards.forecasts import DAY_S, HOUR_S, Forecast
 from scenarios.sources.synthetic_readings import generate_load
 
+pytestmark = pytest.mark.slow_file
+
 HOURLY = Forecast(HOUR_S, 24, is_mixed=True)
 MONDAY_S = 4 * DAY_S
 

@@ -11,6 +11,8 @@ from protocol.cards.forecasts import DAY_S, Forecast
 from scenarios.sources.synthetic_readings import generate_load
 from tests.peer.learning.forecasting.test_regression import HOURLY, fit_fleet, make_series
 
+pytestmark = pytest.mark.slow_file
+
 LEADS = np.arange(1, 25)
 
 

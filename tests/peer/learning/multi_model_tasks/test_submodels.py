@@ -31,6 +31,8 @@ from protocol.cards.tasks import Column, Settings, Target, Thresholds
 from protocol.model_registry import KINDS
 from protocol.wire import OutOfBounds
 
+pytestmark = pytest.mark.slow_file
+
 RULES = np.array([[1.0, 1.0, 0.5], [-1.0, 0.5, 0.5], [0.0, -1.5, -0.5]])
 BINARY = ("no", "yes")
 EXTRA = (Target("ill", BINARY), Target("z", ()))

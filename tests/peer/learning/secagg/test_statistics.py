@@ -24,6 +24,8 @@ from protocol.model_registry import TABLE_KINDS
 from protocol.secagg.masking import MAX_ROW_CONTRIBUTION
 from tests.feature_arrays import read_to_predict
 
+pytestmark = pytest.mark.slow_file
+
 SECAGG_MODELS = [
     name for name, kind in TABLE_KINDS.items() if kind.is_summed and not kind.is_boosted
 ]

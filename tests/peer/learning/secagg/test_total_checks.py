@@ -17,6 +17,8 @@ from peer.learning.secagg.training_plan import CarryPlan
 from .test_carried_statistics import start_total
 from .test_training import SECURE, build_rows, build_task, split_sites
 
+pytestmark = pytest.mark.slow_file
+
 
 def start_carried(task, rows):
     return update_carried_total(task, rows, CarryPlan(3, is_from_zero=True), {})

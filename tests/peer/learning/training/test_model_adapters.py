@@ -24,6 +24,8 @@ from peer.learning.training.model_adapters import (
     TorchAdapter,
 )
 
+pytestmark = pytest.mark.slow_file
+
 
 class Tensor:
     """A fake of the subset of torch.Tensor that the adapter uses."""

@@ -27,6 +27,8 @@ from protocol.cards.task_requirements import DIFFERENTIAL_PRIVACY
 from protocol.cards.tasks import Column, Settings, Target
 from protocol.wire import OutOfBounds
 
+pytestmark = pytest.mark.slow_file
+
 WARDS = [f"ward {k}" for k in range(40)]
 COLUMNS = (
     Column("dose", True),

@@ -27,6 +27,8 @@ from peer.worker.model_evidence import tune_as_network
 from scenarios.datasets import concatenate_rows
 from tests.onnx_sessions import InferenceSession
 
+pytestmark = pytest.mark.slow_file
+
 
 def draw(rule, n_rows, seed, low=-3.0):
     random = np.random.default_rng(seed)

@@ -26,6 +26,8 @@ from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.model_registry import KINDS
 from scenarios.datasets import concatenate_rows
 
+pytestmark = pytest.mark.slow_file
+
 MODELS = (
     "lda", "ridge", "gaussian-nb", "logistic", "ridge-classifier", "qda", "multinomial-nb",
     "bernoulli-nb", "rff-ridge", "rff-ridge-classifier", "linear-sgd", "poisson", "svm",

@@ -39,6 +39,8 @@ from protocol.wire import decode
 from scenarios.scenario import expand_cells, parse, partition_dataset
 from tests.feature_arrays import read_features, read_manual_row
 
+pytestmark = pytest.mark.slow_file
+
 DEFINE = ["death5 = died == 'yes' and months <= 60", "bmi = weight_kg / (height / 100)^2"]
 WHERE = ["months > 60 or died == 'yes'"]
 

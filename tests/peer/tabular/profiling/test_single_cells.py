@@ -21,6 +21,8 @@ from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
 from tests.feature_arrays import mark_legacy
 
+pytestmark = pytest.mark.slow_file
+
 N_ROWS = 60
 RANDOM = np.random.default_rng(0)
 

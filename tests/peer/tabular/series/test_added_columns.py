@@ -12,6 +12,8 @@ from peer.worker.requests import ComputeForecast
 from protocol.cards.forecasts import HOUR_S, Forecast
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 
+pytestmark = pytest.mark.slow_file
+
 TASK = draft_task(
     build_columns("time", "power"), NO_TARGET, "forecast", forecast=Forecast(HOUR_S, 6)
 )

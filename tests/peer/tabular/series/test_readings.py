@@ -18,6 +18,8 @@ from peer.worker.forecast_reports import build_report
 from protocol.cards.forecasts import DAY_S, HOUR_S, Forecast
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 
+pytestmark = pytest.mark.slow_file
+
 START = datetime(2026, 3, 1)
 BERLIN = ZoneInfo("Europe/Berlin")
 

@@ -8,6 +8,8 @@ import pytest
 from peer.text.errors import ControlError
 from tests.peer.daemon.local_daemons import ONE, get, make_home, post, running, until
 
+pytestmark = pytest.mark.slow_file
+
 TASK = {
     "name": "pumps",
     "columns": [{"name": "flow"}, {"name": "head"}],

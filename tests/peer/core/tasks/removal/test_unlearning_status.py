@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from peer.core import events as ev
 from scenarios.sim.host import SimulatedHost
 from tests.peer.core.test_node import Group
+
+pytestmark = pytest.mark.slow_file
 
 
 def is_forgotten(group: Group, host: SimulatedHost) -> bool | None:
