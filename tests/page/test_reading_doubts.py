@@ -8,7 +8,7 @@ import pytest
 from benchmarks.studies import start_sites
 from chinwag import main
 from peer.demo.analytics import _wait_until
-from tests.peer.web.doubtful_rows import make_rows
+from tests.peer.operations.doubtful_rows import make_rows
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ from peer.home.config import Config, Home, PeerTable, save_config, save_identity
 from peer.tabular.preview import inspect_source
 from peer.terminal.output import CommandOutput
 from protocol.membership.identity import found_network
-from tests.peer.web.doubtful_rows import make_rows
+from tests.peer.operations.doubtful_rows import make_rows
 
 
 @pytest.fixture

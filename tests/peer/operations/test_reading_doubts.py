@@ -10,7 +10,7 @@ import pytest
 import chinwag
 from benchmarks.studies import start_sites
 from peer.demo.analytics import _wait_until
-from tests.peer.web.doubtful_rows import make_rows
+from tests.peer.operations.doubtful_rows import make_rows
 
 pytestmark = pytest.mark.slow
 
