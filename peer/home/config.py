@@ -179,7 +179,7 @@ class TaskTable(toml.Table, frozen=True):
         str | None, Meta(description="column by which the latest rows are held out")
     ] = None
     sample_weight: Annotated[
-        str | None, Meta(description="column that weights the training rows of boosted trees")
+        str | None, Meta(description="column that weights the training rows")
     ] = None
     use: Annotated[
         Literal["shared", "personalized", "local", "best", "auto"] | None,
