@@ -243,8 +243,6 @@ def add_dataset(
             dataset.is_kept = True
             _update(home, datasets, dataset, inspection, repeated)
             _remember_entries(dataset, mapping)
-        released = [key for key, value in mapping.items() if not value]
-        DatasetRegistry(home).change_withheld(removed=released)
         store_answers(home, dataset, answers)
         check_declared_header(home, dataset, restore_encoding(home, dataset, Source.parse(source)))
     except ControlError as error:

@@ -83,10 +83,22 @@ def test_running_task_keeps_a_column_that_later_work_withholds(sites):
 
 def test_owner_can_stop_withholding_a_column(sites):
     assert "withheld  lab" in sites.owner.type("data", "add", "owner-0", "--map", "lab=NA")
-    sites.owner.type("data", "add", "owner-0", "--map", "lab=")
+    sites.owner.type("data", "withhold", "--remove", "lab")
     create(sites, "risk")
     sites.owner.type("task", "accept", "risk", "--yes")
     assert read_table(sites).map == {}
+
+
+def test_deleting_an_alias_releases_no_withheld_column(sites):
+    sites.owner.type("data", "withhold", "lab")
+    path = locate(sites, "april.csv")
+    frame = pd.read_csv(locate(sites, "third-0.csv"))
+    frame.rename(columns={"lab": "creatinine"}).to_csv(path, index=False)
+    sites.owner.type("data", "add", path, "--map", "lab=creatinine")
+    sites.owner.type("data", "add", path, "--map", "lab=")
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--yes")
+    assert read_table(sites).map == {"lab": "NA"}
 
 
 def test_entry_for_an_absent_column_withholds_nothing(sites):
