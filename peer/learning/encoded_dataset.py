@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from protocol.light_dataclasses import dataclass
 
-from .missing_value_codes import AUTOMATIC_CODE_LIMIT
+from .missing_value_codes import AUTOMATIC_CODES
 from .stats.sufficient_statistics import split_into_blocks
 from .suspect_cells import SuspectCell
 from .unknown_labels import UnknownLabel
@@ -38,8 +38,12 @@ class NumberConvention(NamedTuple):
     """The lowest and the highest of the usual codes that could be a measurement."""
 
     def accept_codes(self) -> NumberConvention:
-        """Return the convention under which only the automatic codes can be distant."""
-        return self._replace(low=min(self.low, AUTOMATIC_CODE_LIMIT), high=MAX_VALUE)
+        """Return the convention under which the distant automatic codes are missing, and all
+        other codes are plausible.
+        """
+        distant = {code for code in AUTOMATIC_CODES if not self.low <= code <= self.high}
+        codes = tuple(sorted(distant.union(self.codes)))
+        return self._replace(codes=codes, low=-MAX_VALUE, high=MAX_VALUE)
 
 
 class OwnColumn(NamedTuple):

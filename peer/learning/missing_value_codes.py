@@ -3,6 +3,7 @@
 Feeds use this module too, so it does not import NumPy.
 """
 
+import re
 from typing import Final
 
 NINES: Final = frozenset({-999.0, -999.9, -999.99, -9999.0, -9999.9, -99999.0, -999999.0})
@@ -46,10 +47,15 @@ LARGE_CODES: Final = SENTINELS | {code for code in CODES if abs(code) > 100.0}
 such as -1 or 88, are also ordinary values of a column that has drifted.
 """
 
-AUTOMATIC_CODE_LIMIT: Final = -998.5
-"""A distant code below this, such as -999, is missing in a row to predict even if no training row
-had it. Any other may be the end of a sensor's scale, so that imputing it could end an alarm.
+AUTOMATIC_CODES: Final = frozenset(
+    code for code in CODES if re.fullmatch(r"-999+(\.9+)?", f"{code:.12g}")
+)
+"""-999 and its longer forms, which are missing without a question if they stand apart. Any other
+code, such as -32768, may be the end of a sensor's scale, so that imputing it could end an alarm.
 """
+
+AUTOMATIC_CODE_LIMIT: Final = -998.5
+"""A number above all of these."""
 
 LOOSE_PROBE: Final = -127.0
 """The reading of a disconnected DS18B20 thermometer. It reports a fault, so it is never imputed."""

@@ -26,7 +26,6 @@ from ..learning.input_limits import (
     find_input_limits,
     lift_limits,
 )
-from ..learning.missing_value_codes import AUTOMATIC_CODE_LIMIT
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.encoding.local_values import hash_local_values
 from ..tabular.encoding.training_reading import InheritedReading, TrainingReading, inherit_reading
@@ -34,9 +33,7 @@ from ..tabular.io.delimited.tokenizer import Block
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.text_table import Table
 from ..tabular.loader import PredictionInput, Purpose
-from ..tabular.profiling.number_conventions import (
-    mark_distant_codes,
-)
+from ..tabular.profiling.number_conventions import mark_distant_codes
 from ..tabular.refused_rows import RefusedRows
 from ..text.formatting import plural
 
@@ -201,9 +198,9 @@ class PredictionRun:
             if convention is None:
                 continue
             is_distant = mark_distant_codes(convention, values)
-            is_missing = is_distant & (values < AUTOMATIC_CODE_LIMIT)
-            if convention.codes:
-                is_missing |= np.isin(values, convention.codes)
+            is_missing = np.zeros(len(values), dtype=bool)
+            if convention.codes or is_distant.any():
+                is_missing = np.isin(values, convention.accept_codes().codes)
             withheld = np.flatnonzero(is_distant & ~is_missing)
             self.refused.add_beyond_limits(column.name, "code", lines, withheld, values)
             removed = np.flatnonzero(is_missing)

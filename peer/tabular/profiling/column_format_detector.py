@@ -15,7 +15,7 @@ import numpy as np
 
 from ...learning.encoded_dataset import MAX_VALUE, NumberConvention
 from ...learning.measurement_units import looks_like_unit, lookup_unit
-from ...learning.missing_value_codes import CODES, LARGE_CODES, LOOSE_PROBE, NINES
+from ...learning.missing_value_codes import AUTOMATIC_CODES, CODES, LARGE_CODES, LOOSE_PROBE, NINES
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import MISSING, parse_float, unwrap_cell
 from ...text.formatting import plural
@@ -91,9 +91,6 @@ USUAL_COUNT: Final = 8.0
 """A suspected code that is nearly always a count, so it gets a note but raises no doubt."""
 
 WATCHABLE_CODES: Final = CODES | {LOOSE_PROBE}
-
-CERTAIN_CODE: Final = re.compile(r"-999+(\.9+)?")
-"""Pattern for the codes that are missing without a question, if they stand apart."""
 
 AS_BEFORE: Final = ", as before, although other cells now suggest otherwise"
 
@@ -569,7 +566,7 @@ class FormatDetector:
         if self.is_duration or not self.is_number or self.has_dotted_codes:
             return []
         missing, doubtful = self.classify_codes(file)
-        codes = [code for code in missing if not CERTAIN_CODE.fullmatch(f"{code:.12g}")]
+        codes = [code for code in missing if code not in AUTOMATIC_CODES]
         n_distinct = len(self.distinct_numbers)
         codes += [
             c for c in doubtful if c in self.stored.waiting or not _is_ordinary(c, n_distinct)
@@ -648,7 +645,7 @@ class FormatDetector:
         )
 
     def _is_certain_code(self, code: float, file: FileConventions) -> bool:
-        if not CERTAIN_CODE.fullmatch(f"{code:.12g}"):
+        if code not in AUTOMATIC_CODES:
             return False
         return code in self._judge_codes(self._merge_values(file), file)[0]
 

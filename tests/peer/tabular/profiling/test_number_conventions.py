@@ -64,6 +64,9 @@ CASES = {
     "narrow column at 400": Case(normal(400, 30), 999, WITHHELD),
     "birth weight": Case(normal(3400, 450), 9999, WITHHELD),
     "temperature": Case(normal(10, 6), -99.9, WITHHELD),
+    "end of a register's scale": Case(normal(10, 6), -32768, WITHHELD),
+    "end of a scale in tenths": Case(normal(10, 6), -3276.8, WITHHELD),
+    "long code": Case(normal(10, 6), -9999.9, MISSING),
     "depth": Case(normal(-210, 42), -999, MISSING),
     "signal strength": Case(normal(-70, 8), -200, WITHHELD),
     "mild right skew": Case(skewed(60, 0.4), 999, WITHHELD),
@@ -234,3 +237,13 @@ def test_ordinary_value_in_another_unit_draws_no_note(make_file):
     X, table = read_to_predict(task, make_file("x,y\n999 g,1\n", "new.csv"), mapping, training)
     assert X[0, 0] == pytest.approx(0.999)
     assert table.notes == ("x was converted from g to kg.",)
+
+
+def test_end_of_a_scale_is_predicted_on_request(make_file):
+    model, conventions = train(make_file, CASES["temperature"], 200)
+    predictor = Predictor.build([model], conventions).keep_outliers(["x"])
+    source = make_file(format_table([-32768]), "new.csv")
+    run = PredictionRun(predictor, RefusedRows())
+    [predicted] = run.predict_blocks(run.open(open_to_predict(TASK, source, {})))
+    assert predicted.X.item() == -32768
+    assert not run.refused.lines
