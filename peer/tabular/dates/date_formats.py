@@ -452,6 +452,13 @@ class DateFormatDetector:
         order, rival = self._choose_order()
         return "" if rival is None else self._ambiguous_cells[frozenset((order, rival))]
 
+    @property
+    def depends_on_order(self) -> bool:
+        """False if every date so far is the same with the day or the month first, like 01/01."""
+        is_ambiguous = frozenset((DAY_FIRST, MONTH_FIRST)) in self._ambiguous_cells
+        is_decided = any(cells.count for cells in self._decisive.values())
+        return is_ambiguous or is_decided or self._choose_order()[0] == YEAR_FIRST
+
     def find_ambiguous_cell(self, form: DateFormat) -> str:
         """Return the first cell that denotes another day in a format's alternative, or ""."""
         return self._ambiguous_cells.get(frozenset((form.order, form.alternative.order)), "")

@@ -102,6 +102,8 @@ def _add_date_order(
     form = detector.form
     if form is None or not form.has_date or not form.has_order:
         return column
+    if not detector.depends_on_order:
+        return column  # Later rows may still choose an order without changing these.
     is_proven = not form.is_unclear
     is_free = column.date_order is None or (is_replaced and is_proven)
     if is_free or (is_proven and form.order == column.date_order):

@@ -200,6 +200,18 @@ def test_order_of_day_and_month_stays_and_is_asked_about(tmp_path):
     assert questions.keys() == {DOUBTFUL_READING}
 
 
+@pytest.mark.parametrize("pattern", ["{month}/{day}/2026", "{day}/{month}/2026"])
+@pytest.mark.parametrize("month", ["01", "05"])
+def test_date_that_fits_both_orders_settles_neither(tmp_path, pattern, month):
+    device = Device(tmp_path, "timestamp")
+    device.append([pattern.format(day=month, month=month)] * 20)
+    device.use()
+    device.append([pattern.format(day=day, month=month) for day in ("06", "13")])
+    rows, questions = device.read()
+    assert [day for _, day in rows[-3:]] == [f"2026-{month}-{day}" for day in (month, "06", "13")]
+    assert questions == {}
+
+
 @pytest.mark.parametrize(("answer", "city"), [(0, "Genève"), (1, "Genčve")])
 def test_rows_in_an_ambiguous_encoding_wait(tmp_path, answer, city):
     device = Device(tmp_path, "category")
