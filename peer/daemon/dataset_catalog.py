@@ -122,6 +122,8 @@ class DatasetUse:
     columns: Sequence[str] = ()
     reads_copy: bool = False
     """True if the activity has its own copy of `source`, which may therefore be deleted."""
+    sample_weight: str | None = None
+    """The local column by which the rows are weighted."""
 
     def format_mapping_command(self, reference: str, entries: Sequence[str]) -> str:
         """Return the command that adds entries to the activity's mapping."""
@@ -185,7 +187,8 @@ class DatasetCatalog:
             table = self._sources.table(task_id, task["name"])
             if table.source:
                 columns = [column.name for column in list_task_columns(task)]
-                uses.append(TaskUse(task["id"], task["name"], table.source, table.map, columns))
+                use = TaskUse(task["id"], task["name"], table.source, table.map, columns)
+                uses.append(replace(use, sample_weight=table.sample_weight))
         return uses
 
     def _list_study_uses(self) -> list[StudyUse]:

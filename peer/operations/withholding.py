@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 class ColumnReader(ResponseModel, frozen=True):
     """Running work that reads withheld `columns`, by their local names. `next` ends that.
 
-    So does accepting the work again with the entries `map`. If there are none, the work cannot do
-    without the columns, and the device must leave it.
+    So does accepting the work again with the entries `map`. If there are none, the column holds
+    its sample weights, or the work cannot do without the columns and the device must leave it.
     """
 
     id: str
@@ -48,6 +48,8 @@ def list_readers(daemon: Daemon, withheld: WithheldColumns) -> list[ColumnReader
             names.append(member.log.card.name)
     readers = []
     for use in daemon.datasets.list_uses():
+        if use.id in closed:
+            continue
         reference = format_reference(use.name, use.id)
         if names.count(use.name) > 1:
             reference = use.id[:SHORT_ID_DIGITS]
@@ -56,8 +58,12 @@ def list_readers(daemon: Daemon, withheld: WithheldColumns) -> list[ColumnReader
         if mapping:
             entries = [f"{name}={value}" for name, value in mapping.items()]
             command = use.format_mapping_command(reference, entries)
-        if columns and use.id not in closed:
+        if columns:
             readers.append(ColumnReader(use.id, use.name, use.kind, columns, command, mapping))
+        if use.sample_weight and use.sample_weight in withheld:
+            command = f"chinwag task accept {reference} --sample-weight ''"
+            weights = [use.sample_weight]
+            readers.append(ColumnReader(use.id, use.name, use.kind, weights, command, {}))
     return readers
 
 

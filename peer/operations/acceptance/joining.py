@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from shlex import quote
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -170,6 +171,8 @@ async def _join_built_in_task(
     table = request.apply(planned, find_summary(daemon, work.id))
     if plan.standing is not None and (table.test or table.sample_weight):
         raise refuse("this device has a test file or row weights for a task of this name")
+    if not work.is_accepted and request.sample_weight is None:
+        _check_inherited_weights(plan, table)
     source = plan.require_source()
     parent = plan.data.dataset if is_frame(daemon.home.path, source) else None
     if parent is not None:
@@ -311,6 +314,16 @@ def _name_withheld_columns(plan: AcceptancePlan) -> Iterator[None]:
         raise ControlError(
             join_messages(error.sentence, statement), error.next, error.exit
         ) from None
+
+
+def _check_inherited_weights(plan: AcceptancePlan, table: TaskTable) -> None:
+    """Raise ControlError if a task would inherit sample weights from a withheld column."""
+    column = table.sample_weight
+    if column and column in plan.data.known_withheld:
+        sentence = f"{plan.work.name} would weight its rows by {column}, which you withhold."
+        command = f"chinwag task accept {quote(plan.work.name)} --sample-weight"
+        remedy = f"{command} ''   or, to share it: {command} {quote(column)}"
+        raise ControlError(sentence, remedy, Exit.REFUSED)
 
 
 def _check_split(plan: AcceptancePlan, request: AcceptanceOnTerms) -> None:

@@ -64,6 +64,33 @@ def test_each_reader_is_named_with_a_command_that_ends_the_reading(sites):
     assert "leave risk" in sites.owner.type("data", "withhold", "death")
 
 
+def accept_with_weights(sites):
+    path = export(sites, "april.csv", lab="weight")
+    create(sites, "slim")
+    sites.owner.type("task", "accept", "slim", "--data", path, "--sample-weight=weight", "--yes")
+
+
+def test_task_that_is_weighted_by_a_withheld_column_is_named(sites):
+    accept_with_weights(sites)
+    sites.owner.type("data", "withhold", "weight")
+    [reader] = sites.owner.control.get("/withheld-columns")["readers"]
+    assert (reader["name"], reader["columns"]) == ("slim", ["weight"])
+    sites.owner.type(*shlex.split(reader["next"])[1:], "--yes")
+    assert not read_table(sites, "slim").sample_weight
+    assert sites.owner.read("data", "withhold")["readers"] == []
+
+
+@pytest.mark.parametrize("column", ["", "weight"])
+def test_later_task_inherits_no_weights_from_a_withheld_column(sites, column):
+    accept_with_weights(sites)
+    sites.author.type("task", "close", "slim", "--yes")
+    sites.owner.type("data", "withhold", "weight")
+    create(sites, "slim")
+    sites.owner.type("task", "accept", "slim", "--yes", code=Exit.REFUSED)
+    sites.owner.type("task", "accept", "slim", f"--sample-weight={column}", "--yes")
+    assert (read_table(sites, "slim").sample_weight or "") == column
+
+
 def test_standing_consent_does_not_cover_a_withheld_column(sites):
     sites.owner.type("data", "withhold", "lab")
     allow(sites)
