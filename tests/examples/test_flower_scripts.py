@@ -255,6 +255,21 @@ def test_unsupported_call_is_refused(call, problem):
         check_in_dry_run(ScriptOptions("old.py", ("client/main.py 0",)))
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems do not fork")
+@pytest.mark.parametrize(
+    ("choice", "expected"), [("", "fork"), ("multiprocessing.set_start_method('spawn')", "spawn")]
+)
+def test_workers_are_forked_unless_the_script_chooses_otherwise(choice, expected):
+    script = f"""
+import multiprocessing
+from chinwag.custom_models.flower_apps.entry_points import intercept
+with intercept({{}}):
+    {choice}
+    print(multiprocessing.get_start_method())
+"""
+    assert subprocess.check_output([sys.executable, "-c", script], text=True).strip() == expected
+
+
 def test_simulation_needs_one_device_for_each_client():
     Path("main.py").write_text(SIMULATION)
     options = ScriptOptions(simulation="main.py")

@@ -111,8 +111,7 @@ def intercept(handlers: Mapping[str, Handler]) -> Iterator[None]:
 @functools.cache
 def _install_replacements() -> None:
     if sys.platform == "linux":
-        # A fork server would import the script again, with Flower's own functions.
-        multiprocessing.set_start_method("fork", force=True)
+        _fork_by_default()
     for module_name in SLOW_MODULES:
         _register_empty_module(module_name)
     for name, module_names in MODULES.items():
@@ -121,6 +120,17 @@ def _install_replacements() -> None:
         replacement = functools.partial(_dispatch, name, signature)
         for module in modules:
             setattr(module, name, replacement)
+
+
+def _fork_by_default() -> None:
+    """Fork workers, because a fork server would import the script again with Flower's functions.
+
+    Python has no public way to change only the default. After `set_start_method("fork")`, a script
+    that chooses its own method, as those for CUDA do, would fail.
+    """
+    context = import_module("multiprocessing.context")._default_context
+    context._default_context = multiprocessing.get_context("fork")
+    multiprocessing.set_start_method(None, force=True)
 
 
 def _register_empty_module(name: str) -> None:
