@@ -444,11 +444,14 @@ def _save_mapping(
     folder = Home(home)
     config = load_config(folder)
     table = config.tasks.get(task, TaskTable())
-    mapping = _merge_mappings(dict(table.map), updates)
+    registry = DatasetRegistry(home)
+    deleted = [name for name in table.map if updates.get(name) == ""]
+    # Without an entry, a column would be read by its name.
+    kept = dict.fromkeys(registry.load_withheld().select(deleted), ABSENT)
+    mapping = _merge_mappings(dict(table.map), updates | kept)
     table = msgspec.structs.replace(table, map=mapping, **fields)
     changed = msgspec.structs.replace(config, tasks={**config.tasks, task: table})
     save_changes(folder, config, changed)
-    registry = DatasetRegistry(home)
     dataset = registry.find(table.source or config.rows.source or "")
     registry.change_withheld(added=list_withheld_by(updates, updates, dataset))
     return mapping

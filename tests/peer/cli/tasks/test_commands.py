@@ -507,6 +507,15 @@ def test_mapping_is_saved_without_a_daemon(chinwag: Run, made: Path) -> None:
     assert tables["task"]["pump-faults"] == {"map": {"temp": "Temp_C", "rpm": "speed"}}
 
 
+@pytest.mark.parametrize(("entry", "expected"), [("temp=", "NA"), ("temp=temp", "temp")])
+def test_withheld_column_is_shared_only_by_name_without_a_daemon(chinwag, made, entry, expected):
+    assert chinwag("data", "withhold", "temp").code == 0
+    assert chinwag("data", "map", "pump-faults", "temp=NA").code == 0
+    assert chinwag("data", "map", "pump-faults", entry).code == 0
+    tables = tomllib.loads((made / "config.toml").read_text())
+    assert tables["task"]["pump-faults"] == {"map": {"temp": expected}}
+
+
 def test_column_mismatch_shows_daemon_suggestion(chinwag: Run, ready: Any) -> None:
     error = {
         "error": "meter.csv has no column temp.",
