@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 class ColumnReader(ResponseModel, frozen=True):
     """Running work that reads withheld `columns`, by their local names. `next` ends that.
 
-    So does accepting the work again with the entries `map`. If there are none, the column holds
-    its sample weights, or the work cannot do without the columns and the device must leave it.
+    So does accepting the work again with the entries `map`, or without sample weights if the
+    column `is_weight`. Otherwise the work cannot do without the columns, and the device must leave.
     """
 
     id: str
@@ -36,6 +36,7 @@ class ColumnReader(ResponseModel, frozen=True):
     columns: list[str]
     next: str
     map: dict[str, str]
+    is_weight: bool = False
 
 
 def list_readers(daemon: Daemon, withheld: WithheldColumns) -> list[ColumnReader]:
@@ -63,7 +64,8 @@ def list_readers(daemon: Daemon, withheld: WithheldColumns) -> list[ColumnReader
         if use.sample_weight and use.sample_weight in withheld:
             command = f"chinwag task accept {reference} --sample-weight ''"
             weights = [use.sample_weight]
-            readers.append(ColumnReader(use.id, use.name, use.kind, weights, command, {}))
+            reader = ColumnReader(use.id, use.name, use.kind, weights, command, {}, is_weight=True)
+            readers.append(reader)
     return readers
 
 

@@ -25,6 +25,7 @@ import numpy as np
 from ..learning.errors import DataError
 from .dates.date_formats import DateFormat, DateFormatDetector, find_stated_order
 from .io.cells.date_parsing import DAY_FIRST, NAT, TIME_ONLY, parse_date_cells
+from .io.reading import ALL_ROWS
 from .io.source_spec import Source
 from .io.table import Table
 from .profiling.column_format_detector import MAX_INVALID_FRACTION
@@ -55,11 +56,10 @@ def check_private_table(table: Table, columns: Mapping[str, int], command: str) 
     command : str
         The command that takes such a mapping as its next argument.
     """
-    if table.skipped_copies:
-        sentence = f"{table.skipped_copies[0]} repeats rows of another file. With an epsilon, one changed row must not decide whether it is read."
-        raise DataError(
-            sentence, "remove the repeated rows, or select the other files with a quoted pattern"
-        )
+    if table.repeating_files:
+        sentence = f"{table.repeating_files[0]} repeats rows of another file. With an epsilon, one changed row must not decide whether it is read."
+        remedy = f"remove the repeated rows; or, if they are different records, add '#files={ALL_ROWS}' to the folder's name"
+        raise DataError(sentence, remedy)
     if table.dialect is not None and table.dialect.until is not None:
         sentence = f"The totals in {table.describe_line(table.dialect.until)} depend on all other rows, which differential privacy rules out."
         raise DataError(sentence, "remove that line")

@@ -79,8 +79,8 @@ class Table:
     units: tuple[str, ...] = ()
     """The unit of each column, if the file has a units row."""
     derived: DerivedRows | None = None
-    skipped_copies: tuple[str, ...] = ()
-    """The files of a folder of which rows were left out, because another file holds them."""
+    repeating_files: tuple[str, ...] = ()
+    """The files of a folder that share rows with another, whether or not those were left out."""
     has_subtotals: bool = False
     """True if rows were left out because they add up others. It is set along with `forms`."""
 

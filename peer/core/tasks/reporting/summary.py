@@ -232,7 +232,7 @@ def add_local_columns(description: dict[str, Any], names: Sequence[str]) -> None
     """Name a task's local columns in its description and in its consent form."""
     if names:
         form = description["form"]
-        phrase = f"{format_list(names)} (read only on this device)"
+        phrase = f"{format_list(names)} (read only on this device, unless withheld)"
         form["also_reads"] = ", and ".join(filter(None, (form["also_reads"], phrase)))
         description["local_columns"] = list(names)
 

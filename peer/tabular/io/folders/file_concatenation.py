@@ -158,6 +158,7 @@ def concatenate_files(
     if partial := [name for name in names if any(name not in table.names for table in tables)]:
         notes.append(f"Some files lack {', '.join(partial[:12])}; those cells count as missing.")
     notes += list(dict.fromkeys(note for table in tables for note in table.notes))[:MAX_NOTES]
+    copies = [each.copy.source.label for each in selection.copies]
     return Table(
         source,
         names,
@@ -168,18 +169,21 @@ def concatenate_files(
         derived=_ConcatenatedRows(
             tables, names, [skipped.get(name, ()) for name in selection.files]
         ),
-        skipped_copies=(*(each.copy.source.label for each in selection.copies), *skipped),
+        repeating_files=(*copies, *skipped, *selection.repeating),
         folder=selection.folder,
     )
 
 
 class _Selection(NamedTuple):
-    """The files of a folder that are read, the `copies` that are not, and the open questions."""
+    """The files of a folder that are read, the `copies` that are not, and the open questions. The
+    `repeating` files hold rows of earlier ones, about which the owner has said nothing.
+    """
 
     files: dict[str, Table]
     copies: list[Repetition]
     folder: FolderReading
     questions: list[ReadingDoubt]
+    repeating: list[str]
 
 
 def _select_rows(source: Source, opened: Mapping[str, Table]) -> _Selection:
@@ -200,9 +204,11 @@ def _select_rows(source: Source, opened: Mapping[str, Table]) -> _Selection:
     questions = [_ask_about_code_page(files[name]) for name in ambiguous[:1]]
     doubtful = [] if "encoding" in reading.former else ambiguous
     skipped: dict[str, list[int]] = {}
+    repeating: list[str] = []
     if answer != ALL_ROWS and len(tables) > 1:
         shared = SharedRows({name: files[name] for name in order}, answer)
         sharing = [] if answer else shared.list_sharing_files()
+        repeating = [] if answer or "files" in reading.former else shared.list_repeating_files()
         doubtful += sharing
         if sharing:
             questions.append(shared.build_question(sharing))
@@ -215,7 +221,7 @@ def _select_rows(source: Source, opened: Mapping[str, Table]) -> _Selection:
             skipped = shared.select_repeated_lines(reading.skipped_lines)
         elif answer or (sharing and questions[-1].likely):
             skipped = shared.find_replaced_lines()
-    return _Selection(files, copies, FolderReading(order, doubtful, skipped), questions)
+    return _Selection(files, copies, FolderReading(order, doubtful, skipped), questions, repeating)
 
 
 def _ask_about_code_page(table: Table) -> ReadingDoubt:

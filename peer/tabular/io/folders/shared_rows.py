@@ -103,6 +103,15 @@ class SharedRows:
         is_sharing = n_shared >= expected + CHANCE_DEVIATIONS * np.sqrt(expected)
         return [self._names[index] for index in np.flatnonzero(is_sharing)]
 
+    def list_repeating_files(self) -> list[str]:
+        """Return the files that repeat any row of an earlier one, provided that no file repeats a
+        row of its own. Even a single such row may be a person who would count twice.
+        """
+        if any(len(np.unique(file.values)) < len(file.values) for file in self._files):
+            return []
+        first, _ = _find_owners(self._values, self._owners)
+        return list(self._split_lines(first < self._owners))
+
     def find_replaced_lines(self) -> dict[str, list[int]]:
         """Return the lines of each file whose key a later file has."""
         _, last = _find_owners(self._keys, self._owners)
@@ -132,8 +141,16 @@ class SharedRows:
         )
         question = f"Are rows with the same {key} one record, for which the later file wins?"
         is_likely = len(self._keys) < MIN_SNAPSHOT_REPEATS * len(np.unique(self._keys))
+        is_likely = is_likely and (bool(self.key) or self._are_shared_rows_consecutive())
         merged = {"files": join_option_names(self.key) or WHOLE_ROW}
         return ReadingDoubt(statement, question, merged, {"files": ALL_ROWS}, likely=is_likely)
+
+    def _are_shared_rows_consecutive(self) -> bool:
+        """Return True if most shared rows follow another, as in an overlap and unlike by chance."""
+        first, last = _find_owners(self._values, self._owners)
+        is_shared = first != last
+        n_following = np.count_nonzero(is_shared[1:] & is_shared[:-1])
+        return bool(2 * n_following > np.count_nonzero(is_shared))
 
     def _split_lines(self, is_selected: NDArray[np.bool_]) -> dict[str, list[int]]:
         ends = np.cumsum([len(file.lines) for file in self._files])

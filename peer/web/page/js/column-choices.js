@@ -136,11 +136,12 @@ export function addEntries({ id, kind }, map) {
 
 function renderReader(reader, onChanged) {
 	const statement = `${reader.name} still reads ${formatList(reader.columns)}.`;
-	if (!Object.keys(reader.map).length) {
+	if (!reader.is_weight && !Object.keys(reader.map).length) {
 		const link = h("a", { href: reader.kind === "study" ? `#/studies/${reader.id}` : "#/sharing" }, `Stop taking part in ${reader.name}`);
 		return h("p", { class: "trouble" }, `${statement} It cannot do without. `, link);
 	}
-	const stop = actionButton(`Stop sharing this with ${reader.name}`, "Saved.", () => addEntries(reader, reader.map).then(onChanged), { class: "button plain" });
+	const stopReading = () => (reader.is_weight ? accept(reader.id, { sample_weight: "" }) : addEntries(reader, reader.map));
+	const stop = actionButton(`Stop sharing this with ${reader.name}`, "Saved.", () => stopReading().then(onChanged), { class: "button plain" });
 	const caveat = h("p", { class: "soft" }, "What was sent cannot be recalled, and the change may need your approval.");
 	return h("div", {}, h("p", { class: "trouble" }, statement), caveat, h("div", { class: "acts" }, stop));
 }

@@ -389,4 +389,28 @@ def test_all_rows_may_be_read_under_differential_privacy(tmp_path):
     write_exports(tmp_path, TIMED, [(0, 16), (8, 24)])
     table = read_table(f"{tmp_path}#files=all rows")
     check_private_table(table, {}, "")
-    assert table.skipped_copies == ()
+    assert table.repeating_files == ()
+
+
+@pytest.mark.parametrize("rows", [TIMED, UNTIMED])
+@pytest.mark.parametrize("n_shared", [1, 4])
+def test_small_overlap_is_refused_under_differential_privacy(tmp_path, rows, n_shared):
+    write_exports(tmp_path, rows, [(0, 12 + n_shared), (12, 24)])
+    with pytest.raises(DataError, match="export1"):
+        check_private_table(read_table(tmp_path), {}, "")
+    write_exports(tmp_path, rows, [(0, 12), (12, 24)])
+    check_private_table(read_table(tmp_path), {}, "")
+
+
+def test_rows_that_are_equal_by_chance_are_read_under_differential_privacy(tmp_path):
+    rows = ["sex,smoker\n", *Random(0).choices(["f,no\n", "f,yes\n", "m,no\n", "m,yes\n"], k=60)]
+    write_exports(tmp_path, rows, [(0, 30), (30, 60)])
+    check_private_table(read_table(tmp_path), {}, "")
+
+
+def test_scattered_equal_rows_without_a_key_are_all_preselected(tmp_path):
+    random = Random(0)
+    for day in range(30):
+        rows = [f"{hour},{random.gauss(20, 1.5):.1f},{hour % 2}\n" for hour in range(24)]
+        (tmp_path / f"day{day:02}.csv").write_text("".join(["hour,temp,on\n", *rows]))
+    assert read(tmp_path)[0] == 720
