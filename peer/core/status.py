@@ -410,7 +410,7 @@ def _compare_with_total(
         return None
     remark = ""
     if is_secure and task.hides_device_totals:
-        remark = " (these rows are already aggregated, so a correction may need an approval that exposes their statistics)"
+        remark = " (these rows are already in a total, so a correction may need an approval that exposes their statistics)"
     own = _add_class_counts(task, part.own)
     pooled = _add_class_counts(task, part.result.arrays)
     return describe_unit_mismatch(task, own, pooled, ignores_spread=ignores_spread, remark=remark)

@@ -108,7 +108,7 @@ def add_stored_model_notices(
                 "metric": gain.metric,
                 "served": gain.present,
                 "auto": gain.auto,
-                "text": f"The auto model would be clearly better on this device: {gain.describe()}.",
+                "text": f"A model adapted to this device would be clearly better: {gain.describe()}.",
                 "next": shlex.join(["chinwag", "model", "use", status["name"], "auto"]),
             }
         }

@@ -95,7 +95,9 @@ def build_headline(task: TaskStatus, report: ModelReport | None) -> Headline:
     headline = Headline(state, outcome, _format_joint_score(task), scope, own_score, caveat)
     if outcome == VERDICTS["worse"] and (task.auto_gain or task.is_worse_than_local):
         # The status has advised `auto` already.
-        return replace(headline, advice="the auto model adapts to this device", advised_use="auto")
+        return replace(
+            headline, advice="a model adapted to this device may do better", advised_use="auto"
+        )
     return _add_advice(headline, report or task.assessment, report.served if report else "shared")
 
 

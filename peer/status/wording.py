@@ -85,11 +85,11 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     ),
     WaitCause.GROUP_QUORUM: "fewer than {n_devices} devices are in groups that can train now",
     WaitCause.REVOKED: (
-        "an aggregate without {devices} (revoked) could expose its data and needs {batch}; "
+        "a total without {devices} (revoked) could expose its data and needs {batch}; "
         "after 30 days of absence, the other owners can agree to go on without a device"
     ),
     WaitCause.REVOKED_AFTER_WAIVER: (
-        "an aggregate without {devices} (revoked) could expose its data, and new rows on the present devices cannot hide that"
+        "a total without {devices} (revoked) could expose its data, and new rows on the present devices cannot hide that"
         "[, because the totals of {others} are no longer protected]; "
         "after 30 days of absence, the other owners can agree to go on without a device"
     ),
@@ -114,9 +114,9 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.ABSENT_TOTAL: "the next update needs the latest total, which is on {devices} (offline)"
     + _BOUNDED,
     WaitCause.LOADING: "the rows are still being read on {devices}",
-    WaitCause.WAIVING: "the waiver of {devices} is not yet confirmed by the other members of the earlier aggregates",
-    WaitCause.FAILED: "the last attempt to aggregate[ with {devices}] failed and will be repeated: {detail}",
-    WaitCause.FORMING: "an aggregate with {devices} is planned, but its session has not started yet",
+    WaitCause.WAIVING: "the waiver of {devices} is not yet confirmed by the other members of the earlier totals",
+    WaitCause.FAILED: "the last attempt to add up the sums[ with {devices}] failed and will be repeated: {detail}",
+    WaitCause.FORMING: "a total with {devices} is planned, but its session has not started yet",
     WaitCause.TURN: "the new rows go to {detail} first, which reads the same rows and has missed their last update",
     WaitCause.NEW_ROWS: "the next update waits for {batch}, so that it reveals no device's rows"
     + _EARLY_APPROVAL,

@@ -121,7 +121,7 @@ def navigate(window: MonitoredWindow, place: str) -> None:
 
 def test_home_shows_trained_model(group: list[Device], window: MonitoredWindow) -> None:
     # This device's rows are biased, so cross-validation on them cannot see the shared model's gain.
-    window.wait_for_text("This device answers with the auto model. The shared model does better")
+    window.wait_for_text("This device answers with the adapted model. The shared model does better")
     group[0].chinwag("model", "use", "pump-faults", "shared")
     window.page.reload()
     window.wait_for_text("Right in 91 of 100. Alone, this device gets 61.")

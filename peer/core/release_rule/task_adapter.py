@@ -290,7 +290,7 @@ class LedgerTasks:
         if not names:
             return None
         return (
-            f"The same rows are in the open task {names[0]}. Its members can subtract them from this task's aggregates, "
+            f"The same rows are in the open task {names[0]}. Its members can subtract them from this task's totals, "
             "so this device no longer helps to hide the others."
         )
 

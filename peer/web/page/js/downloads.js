@@ -5,7 +5,7 @@ import { isBoosted } from "./boosted-trees.js";
 import { createSelect, renderField, renderFold, renderSection } from "./controls.js";
 import { h } from "./dom.js";
 import { renderDropZone } from "./drop-zone.js";
-import { pluralize } from "./format.js";
+import { nameVariant, pluralize } from "./format.js";
 import { downloadModel, downloadPredictions } from "./model-api.js";
 import { listTargets } from "./submodels.js";
 import { renderLayoutForm } from "./table-layout.js";
@@ -34,7 +34,7 @@ export function renderJointPrediction({ id, disclosures }) {
 
 const describeModels = ({ rows, joint_rows, refused, variant }) =>
 	variant
-		? `${pluralize(rows - refused, "row")} with the ${variant} model`
+		? `${pluralize(rows - refused, "row")} with the ${nameVariant(variant)}`
 		: `${pluralize(joint_rows, "row")} jointly and ${pluralize(rows - joint_rows - refused, "row")} with the local model,`;
 
 function renderFilePrediction(route, disclosure) {

@@ -87,6 +87,9 @@ export function nameClasses(labels) {
 	return formatList(others > 1 ? [...labels.slice(0, MAX_NAMED_CLASSES), `${formatNumber(others)} more`] : labels);
 }
 
+/** Name a variant of the model in words that need no manual. */
+export const nameVariant = (variant) => `${variant === "auto" ? "adapted" : variant} model`;
+
 let userNames = [];
 
 /** Set the names of devices, tasks, columns and classes, whose case must not change at the start of a sentence. */

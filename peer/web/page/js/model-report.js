@@ -5,7 +5,7 @@ import { accept } from "./api.js";
 import { renderPlot, renderTable, withTableToggle } from "./charts.js";
 import { createSelect, renderField, renderSection, VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
-import { capitalize, formatAmount, formatNumber, pluralize, toPercent } from "./format.js";
+import { capitalize, formatAmount, formatNumber, nameVariant, pluralize, toPercent } from "./format.js";
 import { setServing } from "./model-api.js";
 import { renderNetworkAdvice } from "./model-question.js";
 import { isTraining } from "./state.js";
@@ -14,7 +14,7 @@ import { getHeadline } from "./task-headline.js";
 const MAX_BARS = 10;
 const MAX_CONFUSION_CLASSES = 20;
 
-const AUTO_MODEL = "The auto model adapts the shared one to this device’s rows, with trees where they help. It sends nothing.";
+const AUTO_MODEL = "The adapted model adjusts the shared one to this device’s rows, with trees where they help. It sends nothing.";
 
 const METRIC_NAMES = {
 	auc: "AUC",
@@ -52,7 +52,7 @@ function getServingFields(id, serving, classes, suggested) {
 /** Say what the auto model would gain over the one in use, with a button that serves it. */
 export function renderAutoGain({ id, auto_gain: gain }) {
 	if (!gain) return null;
-	const button = actionButton("Use the auto model", "This device now answers with the auto model.", () => setServing(id, { use: "auto" }), { class: "button plain" });
+	const button = actionButton("Use the adapted model", "This device now answers with the adapted model.", () => setServing(id, { use: "auto" }), { class: "button plain" });
 	return h("div", { class: "advice" }, h("p", {}, gain.text), h("p", { class: "soft" }, AUTO_MODEL), button);
 }
 
@@ -77,7 +77,7 @@ export function renderServing(task, card, report) {
 		renderHiddenClass(task),
 		hidden && renderNetworkAdvice(task, card),
 		renderAutoGain(task),
-		better && !gain && !getHeadline(task).advice && report && !isTraining(task) && h("p", { class: "trouble" }, `The ${better} model is clearly better on your test rows than the one in use.`),
+		better && !gain && !getHeadline(task).advice && report && !isTraining(task) && h("p", { class: "trouble" }, `The ${nameVariant(better)} is clearly better on your test rows than the one in use.`),
 		rare &&
 			!hidden &&
 			!hasDecisionRule(serving) &&
@@ -86,7 +86,7 @@ export function renderServing(task, card, report) {
 	const form = renderSection(
 		"Which model answers",
 		renderField("This device answers with", use),
-		report && serving.use !== report.served && ["best", "auto"].includes(serving.use) && h("p", {}, `Cross-validation on your training rows chose the ${report.served} model.`),
+		report && serving.use !== report.served && ["best", "auto"].includes(serving.use) && h("p", {}, `Cross-validation on your training rows chose the ${nameVariant(report.served)}.`),
 		report?.served === "auto" && h("p", {}, "Cross-validation on your training rows chose how to adapt the model to this device."),
 		card.classes.length > 0 && h("label", { class: "tick" }, balanced, "Weight all classes equally"),
 		suggested && [renderField("Or answer", positive), renderField("when its probability exceeds", threshold)],
@@ -156,7 +156,7 @@ function renderMetrics({ scores, served, test_rows: rows, classes, positive }) {
 			{ class: "soft" },
 			`Measured on ${pluralize(rows, "test row")} of this device${hasIntervals ? ", with 95 % intervals" : ""}. `,
 			`The baseline always answers with the ${classes.length ? "most frequent class" : "average"}.`,
-			scores.alone && " “Alone” is the auto model without the other devices.",
+			scores.alone && " “Alone” is the adapted model without the other devices.",
 			positive && ` The positive class is “${positive}”.`,
 		),
 	);

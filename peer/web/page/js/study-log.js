@@ -35,7 +35,8 @@ export function renderAnswer({ number, text, display }, url) {
 /** Create the log, newest first. An answer is fetched when its entry is opened. */
 export function createQuestionLog(path) {
 	const list = h("ol", { class: "questions", reversed: true });
-	const section = h("div", { hidden: true }, renderSection("Questions and answers", list));
+	const origin = h("p", { class: "soft small" }, "The study asks question 1 by itself when it starts, to count the rows.");
+	const section = h("div", { hidden: true }, renderSection("Questions and answers", list, origin));
 	const items = new Map();
 	const update = (questions, study) => {
 		section.hidden = !questions.length;

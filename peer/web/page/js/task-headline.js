@@ -2,7 +2,7 @@
 
 import { actionButton } from "./action-button.js";
 import { h } from "./dom.js";
-import { capitalize } from "./format.js";
+import { capitalize, nameVariant } from "./format.js";
 import { fetchHeadline, setServing } from "./model-api.js";
 import { isTraining } from "./state.js";
 
@@ -35,7 +35,7 @@ export function renderAdvice(task) {
 	const { advice, advised_use: use } = getHeadline(task);
 	if (!advice || task.auto_gain) return null;
 	const serve = () => setServing(task.id, { use });
-	const button = Boolean(use) && actionButton(`Use the ${use} model`, `This device now answers with the ${use} model.`, serve, { class: "button plain" });
+	const button = Boolean(use) && actionButton(`Use the ${nameVariant(use)}`, `This device now answers with the ${nameVariant(use)}.`, serve, { class: "button plain" });
 	return h("div", { class: "advice" }, renderPhrase(advice), button);
 }
 

@@ -8,7 +8,6 @@ import { findSharing } from "./state.js";
 /** The terms that the daemon's texts use, with their explanations. */
 const GLOSSARY = [
 	[/\bgrants?\b/, "A grant is your consent to a task, with its limits."],
-	[/\baggregat/, "An aggregate is the total of several devices’ sums, from which the model is computed."],
 	[/\bsessions?\b/, "In a session, the devices add up their encrypted sums together."],
 ];
 

@@ -1,7 +1,7 @@
 // Plain-language descriptions of a task's score and state, for every model family.
 
 import { describeForecast } from "./forecast-view.js";
-import { spellCount, formatAmount, formatList, formatNumber, toPercent, pluralize } from "./format.js";
+import { formatAmount, formatList, formatNumber, nameVariant, pluralize, spellCount, toPercent } from "./format.js";
 import { getMedium } from "./media-files.js";
 import { getReport } from "./model-api.js";
 import { getCard, isShared, isTraining } from "./state.js";
@@ -75,8 +75,8 @@ export function describeServedModel(task) {
 	const assessment = getAssessment(task);
 	if (awaitsServedScores(task)) return "";
 	if (!servesSharedModel(task) && !reports.get(task.id)?.report) return "This is the score of the shared model.";
-	const advice = assessment?.better && !task.auto_gain && !getHeadline(task).advice ? ` The ${assessment.better} model does better here. Choose it under Learning.` : "";
-	return `This device answers with the ${assessment?.served ?? "shared"} model.${advice}`;
+	const advice = assessment?.better && !task.auto_gain && !getHeadline(task).advice ? ` The ${nameVariant(assessment.better)} does better here. Choose it under Learning.` : "";
+	return `This device answers with the ${nameVariant(assessment?.served ?? "shared")}.${advice}`;
 }
 
 /** Return the served model's score in the metric that the daemon chose for the task, or null if it has none. */
