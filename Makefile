@@ -72,7 +72,7 @@ demo: .venv/installed
 # The sequences on both sides of "+" run side by side. The idle suites use the time that real daemons spend waiting.
 # The two sides take about equally long, or one ends with a suite that has two workers, so that both cores stay busy.
 # Conformance runs alone: its daemons start their own sessions, and Linux applies `nice` only within a session.
-GATE_SUITES := eslint,slow-timed,lan+scenarios,slow-untimed page,mutants,soak,docs,typing+examples,versions conformance
+GATE_SUITES := eslint,slow-timed,lan,page,mutants+scenarios,slow-untimed,soak,docs,typing examples+versions conformance
 # At full size, the scenarios need both cores.
 LONG_SUITES := eslint typing slow lan platforms+fuzz page,versions,docs+examples scenarios soak conformance mutants
 
@@ -98,8 +98,9 @@ check: .venv/tools
 docs: .venv/docs
 	@$(IDLE) .venv/bin/mkdocs build --strict
 
+# macOS differs little from Linux, so the gate checks only Windows.
 typing: .venv/tools
-	@printf '%s\n' win32 darwin | $(IDLE) xargs -P 2 -I SYSTEM .venv/bin/mypy --platform SYSTEM --cache-dir .mypy_cache/SYSTEM
+	@printf '%s\n' win32 $(if $(GATE),,darwin) | $(IDLE) xargs -P 2 -I SYSTEM .venv/bin/mypy --platform SYSTEM --cache-dir .mypy_cache/SYSTEM
 
 ESLINT := eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0 eslint-plugin-es-x@10.1.0 eslint-plugin-compat@7.0.2
 
@@ -114,7 +115,7 @@ quick: .venv/tools
 	@$(PYTEST) $(WORKERS) $(JOBS) -m 'not slow and not slow_file' $(WITHOUT_SUITES)
 
 # Everything that `quick` leaves out, except that the gate omits the slow tests of the full run.
-SLOW = $(PYTEST) $(WORKERS) $(JOBS) -m '(slow$(if $(GATE), and not full_run)) or (slow_file and not slow)'
+SLOW = $(PYTEST) $(WORKERS) $(JOBS) -m '(slow or slow_file)$(if $(GATE), and not full_run)'
 
 slow: .venv/tools
 	@$(SLOW) $(WITHOUT_SUITES)
@@ -155,7 +156,7 @@ $(VERSIONS:%=unit-%): unit-%: .venv/tools
 	elif [ -z "$(call working,python$*)" ]; then \
 		echo "Python $*: skipped because it is not installed"; \
 	else \
-		$(MAKE) .venv-$*/tools && echo "Python $*: unit tests" && HYPOTHESIS_PROFILE=few .venv-$*/bin/python -m pytest -q -m 'not slow' $(UNITS); \
+		$(MAKE) .venv-$*/tools && echo "Python $*: unit tests" && HYPOTHESIS_PROFILE=few .venv-$*/bin/python -m pytest -q -m 'not slow$(if $(GATE), and not slow_file)' $(UNITS); \
 	fi
 
 # A seed must give identical bytes on every Python and hash seed.

@@ -8,6 +8,7 @@ import gc
 import logging
 import os
 import signal
+from collections import Counter
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -18,6 +19,9 @@ REQUIRE = "CHINWAG_REQUIRE_LAN"
 """Set to 1 where the system has all that the tests need, as in CI: there a skipped test is a
 failure.
 """
+
+GATE_STEP = 5
+"""The gate runs one in so many cases of a function that `full_run.txt` lists with [...]."""
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Inherited from a background shell; child processes would ignore Ctrl-C.
@@ -73,11 +77,16 @@ def load_node_ids(name: str) -> set[str]:
 @pytest.hookimpl(tryfirst=True)  # The marker must be in place before `-m` selects tests.
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     full_run_tests = load_node_ids("full_run.txt")
+    n_seen: Counter[str] = Counter()
     for item in items:
         function = item.nodeid.partition("[")[0]
         file = function.partition("::")[0]
         if not full_run_tests.isdisjoint((file, function, item.nodeid)):
             item.add_marker(pytest.mark.full_run)
+        elif f"{function}[...]" in full_run_tests:
+            if n_seen[function] % GATE_STEP:
+                item.add_marker(pytest.mark.full_run)
+            n_seen[function] += 1
 
 
 def pytest_collection_finish() -> None:

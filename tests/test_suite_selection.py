@@ -2,10 +2,11 @@
 
 import re
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from . import rerun, run_suites
+from . import conftest, rerun, run_suites
 from .conftest import load_node_ids
 
 ROOT = Path(__file__).parents[1]
@@ -55,6 +56,15 @@ def test_lists_name_existing_tests():
     listed = [*load_node_ids("full_run.txt"), *rerun.load_reasons()]
     assert listed
     assert [node_id for node_id in listed if not is_defined(node_id)] == []
+
+
+def test_gate_keeps_every_fifth_case_that_is_not_listed(monkeypatch):
+    monkeypatch.setattr(conftest, "load_node_ids", lambda name: {"a.py::f[...]", "a.py::f[0]"})
+    names = [f"a.py::{function}[{number}]" for function in "fg" for number in range(8)]
+    items = [Mock(nodeid=name) for name in names]
+    conftest.pytest_collection_modifyitems(items)
+    kept = [item.nodeid for item in items if not item.add_marker.called]
+    assert kept == ["a.py::f[1]", "a.py::f[6]", *names[8:]]
 
 
 def test_only_real_time_suites_may_repeat_a_test():
