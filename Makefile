@@ -98,9 +98,12 @@ check: .venv/tools
 docs: .venv/docs
 	@$(IDLE) .venv/bin/mkdocs build --strict
 
-# macOS differs little from Linux, so the gate checks only Windows.
+# NumPy's annotations take most of mypy's time, so the gate checks only the modules that use the system.
+SYSTEM_MODULES = $(shell grep -rlE '(import|from) (asyncio|ctypes|multiprocessing|os|signal|socket|subprocess|sys)\b' --include='*.py' chinwag peer protocol scenarios)
+
 typing: .venv/tools
-	@printf '%s\n' win32 $(if $(GATE),,darwin) | $(IDLE) xargs -P 2 -I SYSTEM .venv/bin/mypy --platform SYSTEM --cache-dir .mypy_cache/SYSTEM
+	@printf '%s\n' win32 darwin | $(IDLE) xargs -P 2 -I SYSTEM .venv/bin/mypy --platform SYSTEM --cache-dir .mypy_cache/SYSTEM \
+		$(if $(GATE),--follow-imports silent $(SYSTEM_MODULES))
 
 ESLINT := eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0 eslint-plugin-es-x@10.1.0 eslint-plugin-compat@7.0.2
 

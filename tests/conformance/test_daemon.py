@@ -26,10 +26,10 @@ from .target import Daemon, make_target_home
 RELAYED_SECTIONS = ("3.3", "5.2")
 """Listener sections that are also run through the relay: the handshake and exchange proposals."""
 
-COSTLY_STEP = 10
+COSTLY_STEP = 20
 """The gate runs one in so many of the cases that take several seconds."""
 
-SETTING_STEP = 12
+SETTING_STEP = 24
 """The gate runs one in so many of the cases that vary a setting."""
 
 

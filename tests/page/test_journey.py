@@ -127,6 +127,7 @@ def test_both_screens_show_same_verification_words(people: list[Person]) -> None
     assert len(words[0]) == 3
     assert words[0] == words[1]
     first.page.get_by_role("button", name="Yes, the same words").click()
+    second.page.get_by_role("link", name="Done").wait_for()
     press(second.page, "Done")
     for person in people:
         person.reads("is online.")
