@@ -39,6 +39,19 @@ def paste_link(page, link):
     page.get_by_role("button", name="Join", exact=True).click()
 
 
+def test_joining_survives_a_reload(windows, tmp_path):
+    with ExitStack() as stack:
+        first = open_devices_view(windows, stack, make_home(tmp_path / "pi", ONE)).page
+        second = open_devices_view(windows, stack, make_home(tmp_path / "nas", OTHER)).page
+        first.get_by_role("button", name="Add a device").click()
+        paste_link(second, first.locator(".invite").get_by_text("chinwag:").text_content())
+        words = second.locator(".words").inner_text()
+        second.reload()
+        assert second.locator(".words").inner_text() == words
+        first.get_by_role("button", name="Yes, the same words").click()
+        second.get_by_role("heading", name="is online").wait_for()
+
+
 def test_owner_invites_promotes_and_recovers(windows, tmp_path):
     with ExitStack() as stack:
         founder = open_devices_view(windows, stack, make_home(tmp_path / "pi", ONE))

@@ -10,7 +10,7 @@ import { acceptanceNotes } from "./study-acceptance.js";
 import { getCellOverrides, renderTerms } from "./study-terms.js";
 
 const MODES = Object.entries({ exact: "Exact, for a trusted analyst", noisy: "With noise (differential privacy)" });
-const POLICY_ADVICE = "Per-site suits organisations. It allows results by site, and lets sites join or leave without the others’ approval.";
+const POLICY_ADVICE = "“Each device’s own totals” suits organisations. It allows results by site, and lets sites join or leave without the others’ approval.";
 
 /** The label and example of each kind of declaration in a private study, and whether it is required. */
 const DECLARATIONS = {
