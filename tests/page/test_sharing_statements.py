@@ -162,8 +162,9 @@ def test_invitation_is_reported_as_it_ends(window):
         bob.sees(words, ".words")
         assert "has joined" not in bob.read()
         ada.click("No, turn it away")
-        bob.sees("This device was turned away.")
+        bob.sees("This device was turned away")
         bob.audit("turned-away")
+        bob.click("Done")
 
         # A file that is uploaded on a request does not become the default dataset.
         bob.post("/datasets", source=str(bob.write("houses.csv", make_houses(0))))
