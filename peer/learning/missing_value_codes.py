@@ -55,7 +55,7 @@ code, such as -32768, may be the end of a sensor's scale, so that imputing it co
 """
 
 AUTOMATIC_CODE_LIMIT: Final = -998.5
-"""A number above all of these."""
+"""A number just above the greatest of the `AUTOMATIC_CODES`."""
 
 LOOSE_PROBE: Final = -127.0
 """The reading of a disconnected DS18B20 thermometer. It reports a fault, so it is never imputed."""
